@@ -158,7 +158,7 @@ impl Admin {
             at: Some(at),
             consistency: 0,
         };
-        let question = format!("offset of topic `{topic}` partition {partition}");
+        let question = format!("get an offset of topic `{topic}` partition {partition}");
         let reply = self
             .request_within(waited, &question, Recipient::Leader { topic, partition }, |mut stub| {
                 let request = request.clone();

@@ -72,7 +72,7 @@ pub enum ConnectError {
     #[error("{tried}")]
     NotAuthenticated { tried: Attempts },
     /// The brokers are running, but the addresses are not their gRPC listeners.
-    #[error("the brokers' addresses are not those of their gRPC listeners ({tried}): give the gRPC address")]
+    #[error("the given addresses are not gRPC listeners ({tried}): use each broker's gRPC address")]
     WrongPort {
         /// The brokers that were tried. Each reason names the correct port.
         tried: Attempts,
@@ -112,7 +112,7 @@ pub enum SendError {
     /// The record exceeds the maximum batch size.
     #[error(
         "a record of {bytes} bytes exceeds the {bytes_max} bytes that topic `{topic}` allows in a batch: raise \
-         max.message.bytes of the topic (at most 16 MiB) or send less"
+         max.message.bytes of the topic (at most 16 MiB) or send a smaller record"
     )]
     RecordTooLarge {
         topic: String,
@@ -164,7 +164,7 @@ impl fmt::Display for Outcome {
 #[non_exhaustive]
 pub enum DeliveryError {
     /// The broker rejected the record with an error that is not retriable.
-    #[error("topic `{topic}` partition {partition} refused the record, it was not stored: {refusal}")]
+    #[error("topic `{topic}` partition {partition} refused the record, so it was not stored: {refusal}")]
     Refused {
         topic: String,
         partition: PartitionIndex,
@@ -173,7 +173,7 @@ pub enum DeliveryError {
     },
     /// The delivery timeout expired.
     #[error(
-        "no acknowledgement from topic `{topic}` partition {partition} within {}, {outcome}; last failure: \
+        "no acknowledgement from topic `{topic}` partition {partition} within {}; {outcome}. Last attempt: \
          {last_failure}",
         format_duration(*waited)
     )]
@@ -189,8 +189,8 @@ pub enum DeliveryError {
     },
     /// An attempt got no response, and a retry could duplicate the record.
     #[error(
-        "topic `{topic}` partition {partition}: whether the record was stored is unknown, and sending it again could \
-         store it twice: {last_failure}"
+        "topic `{topic}` partition {partition}: whether the record was stored is unknown, and sending it again \
+         could store it twice. Cause: {last_failure}"
     )]
     OutcomeUnknown {
         topic: String,
@@ -200,7 +200,7 @@ pub enum DeliveryError {
     },
     /// The producer's runtime shut down before the delivery completed.
     #[error(
-        "the producer stopped before the record was acknowledged, {outcome}: close the producer before the Tokio \
+        "the producer stopped before the record was acknowledged; {outcome}. Close the producer before the Tokio \
          runtime shuts down"
     )]
     Stopped {
@@ -255,13 +255,14 @@ pub enum ConsumeError {
     /// The topic was deleted and recreated, so the consumer's position is no longer valid. A group consumer handles
     /// this automatically, by restarting the partition.
     #[error(
-        "topic `{topic}` was deleted and recreated while partition {partition} was read: seek to its start"
+        "topic `{topic}` was deleted and recreated while this consumer was reading partition {partition}: seek to \
+         the start of the partition"
     )]
     TopicReplaced { topic: String, partition: PartitionIndex },
     /// A received batch is corrupt.
     #[error(
-        "topic `{topic}` partition {partition}: the batch at or after offset {offset} is corrupt ({reason}): none \
-         of its records were returned; check the broker's log, or seek past it"
+        "the batch at or after offset {offset} of topic `{topic}` partition {partition} is corrupt ({reason}), so \
+         none of its records were returned. Check the broker's log output, or seek past the batch"
     )]
     Corrupt {
         topic: String,
@@ -300,7 +301,7 @@ pub enum GroupConsumeError {
         refusal: Refusal,
     },
     /// The consumer could not join within [`crate::GroupConsumerConfig::join_timeout`]. The next call keeps waiting.
-    #[error("group `{group}` has not accepted this consumer within {}: {last_failure}", format_duration(*waited))]
+    #[error("group `{group}` has not accepted this consumer within {}. Last attempt: {last_failure}", format_duration(*waited))]
     NotJoined {
         group: String,
         /// The time spent retrying.
@@ -317,7 +318,8 @@ pub enum GroupConsumeError {
     },
     /// The consumer's runtime was shut down.
     #[error(
-        "the consumer of group `{group}` stopped because its Tokio runtime shut down: close the consumer first"
+        "the consumer of group `{group}` stopped because its Tokio runtime shut down: close the consumer before \
+         shutting down the runtime"
     )]
     Stopped { group: String },
 }
@@ -328,8 +330,8 @@ pub enum GroupConsumeError {
 pub enum CommitError {
     /// The consumer was removed from its group, so it no longer owns its partitions. Other members may own them now.
     #[error(
-        "group `{group}` removed this consumer (session or rebalance timeout), so nothing was committed: the \
-         records read since the last commit will be read again; call `next` to rejoin"
+        "group `{group}` removed this consumer (session or rebalance timeout), so nothing was committed. The \
+         records read since the last commit will be read again. Call `next` to rejoin the group"
     )]
     NotAMember { group: String },
     /// The group coordinator rejected the commit, or did not answer in time.
@@ -337,7 +339,8 @@ pub enum CommitError {
     Failed(#[from] AdminError),
     /// The consumer's runtime was shut down.
     #[error(
-        "the consumer of group `{group}` stopped because its Tokio runtime shut down: close the consumer first"
+        "the consumer of group `{group}` stopped because its Tokio runtime shut down: close the consumer before \
+         shutting down the runtime"
     )]
     Stopped { group: String },
 }
@@ -351,9 +354,9 @@ pub enum AdminError {
     Refused(#[from] Refusal),
     /// The request did not complete before the timeout.
     #[error(
-        "{question}: no answer within {} ({last_failure}); try again{}",
+        "the request to {question} timed out after {}{}. Last attempt: {last_failure}",
         format_duration(*waited),
-        if *may_be_done { ": the change may have been made anyway" } else { "" }
+        if *may_be_done { ", but the change may have been made anyway" } else { "" }
     )]
     TimedOut {
         /// A description of the request.

@@ -188,8 +188,10 @@ async fn connect(
     if let Ok(Err(error)) = tokio::time::timeout(FIRST_FRAME_WAIT, stream.fill_buf()).await
         && error.kind() == io::ErrorKind::InvalidData
     {
-        let message =
-            format!("the broker requires a valid client certificate, and its log gives the reason ({error})");
+        let message = format!(
+            "the broker requires a valid client certificate ({error}); the broker's log says why it rejected this \
+             connection"
+        );
         return Err(io::Error::new(io::ErrorKind::InvalidData, message));
     }
     Ok(stream)
@@ -205,8 +207,8 @@ fn sensitive(scheme: &str, secret: &str) -> Result<HeaderValue, Status> {
 fn explain_tls_error(error: io::Error) -> io::Error {
     match error.kind() {
         _ if raftline_security::tls::is_plaintext_listener(&error) => io::Error::other(
-            "the broker does not answer in TLS: its listener may be plaintext, or may accept no more connections \
-             from this host",
+            "the broker does not answer in TLS: either its listener is plaintext, or the broker has reached its \
+             connection limit for this host",
         ),
         io::ErrorKind::InvalidData => io::Error::other(format!("{NOT_AUTHENTICATED}TLS: {error}")),
         _ => error,

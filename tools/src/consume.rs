@@ -75,7 +75,8 @@ fn parse_start(text: &str) -> Result<StartAt, String> {
             (_, Ok(ms)) => Ok(StartAt::Timestamp(Timestamp(ms))),
             (_, Err(why)) if text.contains(['@', ':']) => Err(why),
             _ => Err(format!(
-                "`{text}` is not a valid position: use start, end, an offset, or @TIME (for example @-15m), or see --last"
+                "`{text}` is not a valid position: use start, end, an offset, or @TIME (for example @-15m). To \
+                 read only the newest records, use --last"
             )),
         },
     }
@@ -218,8 +219,8 @@ impl Printer {
             if let (Some(decoder), Some(bytes)) = (decoder, bytes) {
                 let misfit = || {
                     format!(
-                        "cannot decode the {name} at offset {offset} of {topic}/{partition} \
-                            with --{name}-decoder: use `hex` to show any bytes"
+                        "--{name}-decoder cannot decode the {name} at offset {offset} of {topic}/{partition} (the \
+                         decoder `hex` accepts any bytes)"
                     )
                 };
                 *bytes = decoder.decode(bytes).with_context(misfit)?.into();

@@ -202,7 +202,12 @@ impl ContextFile {
                 })
             }
         };
-        read().with_context(|| format!("fix or remove {}, or pass --brokers", path.display()))
+        read().with_context(|| {
+            format!(
+                "cannot read the contexts file {} (fix or remove it, or bypass it with --brokers)",
+                path.display()
+            )
+        })
     }
 
     /// Writes the file of saved contexts atomically, and makes it readable only by its owner.

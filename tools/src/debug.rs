@@ -41,7 +41,7 @@ pub async fn run(common: &GlobalOptions, DebugCommand::Bundle { out }: DebugComm
     let now = jiff::Timestamp::now();
     let name = format!("raftline-{}", now.strftime("%Y%m%dT%H%M%SZ"));
     let path = out.unwrap_or_else(|| format!("{name}.tar.gz").into());
-    let cannot = || format!("cannot write {}: name another file with --out", path.display());
+    let cannot = || format!("cannot write {} (--out sets this path)", path.display());
     // A temporary file is readable only by its owner.
     let mut file =
         tempfile::NamedTempFile::new_in(path.parent().unwrap_or(Path::new("."))).with_context(cannot)?;

@@ -94,7 +94,7 @@ async fn run_to_verdict(common: &GlobalOptions, args: &DemoArgs) -> anyhow::Resu
         Err(error) => {
             let folder = processes.keep();
             return Err(error).with_context(|| {
-                format!("the demo was aborted; data and logs are kept in {}", folder.display())
+                format!("the demo was aborted (its data and logs are kept in {})", folder.display())
             });
         }
     };
@@ -225,7 +225,8 @@ impl Scenario<'_> {
         self.processes.kill(node)?;
         let names: Vec<String> = led.iter().map(ToString::to_string).collect();
         let text = format!(
-            "kill -9 of node {node}, which leads partition {busiest}, the busiest one (partitions that it led: {})",
+            "killed node {node} with kill -9: it was the leader of the busiest partition, {busiest} (partitions \
+             that it led: {})",
             names.join(", ")
         );
         progress.say(self.narrator, &text);

@@ -71,8 +71,9 @@ fn listeners(port: u32, index: u32) -> anyhow::Result<Listeners> {
     let doors = [0, 100, 200].map(|above| format!("127.0.0.1:{}", port + above + index));
     for address in &doors {
         // Check that the port is free, or another cluster on it would be mistaken for this one.
-        std::net::TcpListener::bind(address)
-            .with_context(|| format!("cannot listen on {address}; choose another --port, or 0 for any"))?;
+        std::net::TcpListener::bind(address).with_context(|| {
+            format!("cannot listen on {address} (choose another --port, or 0 for any free port)")
+        })?;
     }
     Ok(doors)
 }

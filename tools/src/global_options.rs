@@ -87,12 +87,13 @@ impl GlobalOptions {
             || self.login.certificate_problem().map(|problem| format!("\n{problem}")).unwrap_or_default();
         Client::connect(self.brokers.clone(), config).await.map_err(|error| match error {
             ConnectError::Unreachable { tried } => anyhow!(
-                "no broker answered ({tried}): is the cluster up? Set its address with \
-                    --brokers or RAFTLINE_BROKERS, or start a local broker with `raftline broker --dev`{}",
+                "no broker answered ({tried}): is the cluster up? If the address is wrong, set it with --brokers \
+                 or RAFTLINE_BROKERS. To start a local broker, run `raftline broker --dev`{}",
                 problem()
             ),
             ConnectError::NotAuthenticated { tried } => anyhow!(LoginFailed(format!(
-                "{tried}\nSet the trusted CA with --ca-cert. Authenticate with --client-cert, --username or --token-file{}",
+                "{tried}{}{}",
+                self.login.hint(&tried.to_string()),
                 problem()
             ))),
             other => other.into(),

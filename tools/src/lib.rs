@@ -161,7 +161,7 @@ fn fail(error: &anyhow::Error) -> ExitCode {
 fn log_to_stderr() -> anyhow::Result<()> {
     let wanted = std::env::var("RAFTLINE_LOG").unwrap_or_else(|_| "warn".to_owned());
     let filter = raftline_broker::logging::filter(&wanted).with_context(|| {
-        format!("RAFTLINE_LOG is `{wanted}`: write a filter such as info or raftline_client=debug,warn")
+        format!("RAFTLINE_LOG is `{wanted}`, which is not a log filter such as `info` or `raftline_client=debug,warn`")
     })?;
     let subscriber = tracing_subscriber::fmt()
         .with_max_level(raftline_broker::logging::max_level(&filter))

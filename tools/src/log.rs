@@ -101,10 +101,10 @@ fn dump_entries(
     let entries = log.replay(Index(args.from));
     for entry in entries.take(args.number.unwrap_or(usize::MAX)) {
         let (header, payload) = entry?;
-        let info =
-            EntryInfo::decode(header, &payload).map_err(|error| anyhow::anyhow!("{}: {error}", header.id))?;
+        let info = EntryInfo::decode(header, &payload)
+            .map_err(|error| anyhow::anyhow!("{}: {error}", entry_name(&header)))?;
         let view = matches!(info.body, EntryBody::Data(_)).then(|| BatchView::open(&payload)).transpose();
-        let view = view.map_err(|error| anyhow::anyhow!("{}: {error}", header.id))?;
+        let view = view.map_err(|error| anyhow::anyhow!("{}: {error}", entry_name(&header)))?;
         match common.output {
             OutputFormat::Json => {
                 let mut document = entry_json(&header, &info.body);
@@ -120,7 +120,8 @@ fn dump_entries(
                 writeln!(out, "{}", entry_text(&header, &info.body, view.as_ref()))?;
                 if let Some(view) = view.as_ref().filter(|_| args.records) {
                     for record in view.records() {
-                        let record = record.map_err(|error| anyhow::anyhow!("{}: {error}", header.id))?;
+                        let record =
+                            record.map_err(|error| anyhow::anyhow!("{}: {error}", entry_name(&header)))?;
                         let lossy = |bytes: Option<&[u8]>| {
                             bytes.map_or("null".into(), |bytes| {
                                 format!("{:?}", String::from_utf8_lossy(bytes))
@@ -139,6 +140,11 @@ fn dump_entries(
         }
     }
     Ok(())
+}
+
+/// Names a log entry in a message, for example "entry 120 of term 3".
+fn entry_name(header: &EntryHeader) -> String {
+    format!("entry {} of term {}", header.id.index.get(), header.id.term.get())
 }
 
 /// Formats an entry as one line. For a compacted batch, includes the number of remaining records.

@@ -69,6 +69,20 @@ impl LoginArgs {
             .then(|| format!("{}: {}", file.display(), trust::VERSION_1_CLIENT))
     }
 
+    /// Returns a line that names the option that fixes this authentication failure, or an empty string if no option is
+    /// known to help.
+    pub(crate) fn hint(&self, failure: &str) -> &'static str {
+        if failure.contains("needs a login") {
+            "\nLog in with --username, --token-file or --client-cert"
+        } else if failure.contains("requires a valid client certificate") {
+            if self.client_cert.is_none() { "\nGive a client certificate with --client-cert" } else { "" }
+        } else if failure.contains("UnknownIssuer") || failure.contains("trust file") {
+            "\n--ca-cert must name a file with the broker's certificate, or with the CA that issued it"
+        } else {
+            ""
+        }
+    }
+
     fn credentials(&self) -> anyhow::Result<Option<Credentials>> {
         let variable = |name| std::env::var(name).ok().map(Secret::new);
         if let Some(user) = self.username.clone() {

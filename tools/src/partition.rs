@@ -314,9 +314,9 @@ async fn transfer(common: &GlobalOptions, admin: &Admin, args: &TransferArgs) ->
                     let preferred = preferred.filter(|preferred| Some(*preferred) != now);
                     let hint = preferred.map_or_else(String::new, |preferred| {
                         format!(
-                            "; node {preferred} is the preferred leader and may take over \
-                                again: change that with `raftline partition move {topic}/{partition} \
-                                --replicas`"
+                            ". The preferred leader is node {preferred}, which may take over again; to prevent \
+                             that, list the new leader first in `raftline partition move {topic}/{partition} \
+                             --replicas`"
                         )
                     });
                     print(&format!("{topic}/{partition} is led by node {to} now{hint}\n"))?;

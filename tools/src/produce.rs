@@ -188,7 +188,7 @@ async fn send_all(
         let Some(input::InputLine { bytes, position }) = line else { break };
         number += 1;
         let place = || args.input.describe(position);
-        let not_sent = || format!("{} was not sent; earlier lines were sent", place());
+        let not_sent = || format!("{} was not sent (earlier lines were sent)", place());
         let line = bytes.with_context(not_sent)?;
         if args.shape.skips(&line, codec) {
             continue;

@@ -112,7 +112,7 @@ pub async fn wait_until_unreachable(
             Err(_) => "no answer".to_owned(),
         };
         return anyhow!(
-            "could not read any record within --timeout {} s ({failure}): check `raftline cluster health`",
+            "could not read any record within --timeout {} s (see `raftline cluster health`). Cause: {failure}",
             common.timeout
         );
     }

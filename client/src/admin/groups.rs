@@ -163,7 +163,7 @@ impl Admin {
         patience: Duration,
         request: &api::ConsumerGroupHeartbeatRequest,
     ) -> Result<api::ConsumerGroupHeartbeatReply, AdminError> {
-        let question = format!("heartbeat in group `{}`", request.group);
+        let question = format!("send a heartbeat to group `{}`", request.group);
         self.request_within(
             patience.min(GROUP_REQUEST_TIMEOUT),
             &question,

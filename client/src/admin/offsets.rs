@@ -35,7 +35,7 @@ impl Admin {
         group: &str,
         partitions: &[TopicPartition],
     ) -> Result<Vec<CommittedOffset>, AdminError> {
-        let question = format!("committed offsets of group `{group}`");
+        let question = format!("get the committed offsets of group `{group}`");
         let mut offsets = Vec::new();
         // An empty list requests all offsets at once.
         let parts = partitions.chunks(OFFSETS_PER_REQUEST).map(by_topic);

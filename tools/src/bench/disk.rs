@@ -25,9 +25,8 @@ pub struct DiskRate {
 /// # Errors
 /// The folder is not writable.
 pub fn measure(folder: &Path) -> anyhow::Result<DiskRate> {
-    let file = tempfile::tempfile_in(folder).with_context(|| {
-        format!("cannot write to {}: name another folder with --disk-dir", folder.display())
-    })?;
+    let file = tempfile::tempfile_in(folder)
+        .with_context(|| format!("cannot write to {} (the --disk-dir folder)", folder.display()))?;
     let mut times =
         time_syncs(&file).with_context(|| format!("cannot sync a file in {}", folder.display()))?;
     times.sort_unstable();

@@ -75,8 +75,8 @@ pub async fn run(common: &GlobalOptions, args: LoadArgs) -> anyhow::Result<()> {
     // The reader stops once this many records have arrived.
     let _ = total.send(Some(acknowledged));
     let read = tokio::time::timeout(common.timeout(), reader).await;
-    let (latencies, bytes) = read.with_context(|| {
-        format!("some acknowledged records did not arrive within --timeout {} s", common.timeout)
+    let (latencies, bytes) = read.map_err(|_| {
+        anyhow::anyhow!("some acknowledged records did not arrive within --timeout {} s", common.timeout)
     })???;
     bar.abort();
     let records = latencies.count();

@@ -50,9 +50,11 @@ impl LatencyLog {
         self.write(BufWriter::flush);
         let Some(file) = &self.0 else { return Ok(()) };
         let lines = file.lines.lock().unwrap_or_else(PoisonError::into_inner);
-        lines.as_ref().map(drop).map_err(|error| anyhow::anyhow!("{error}")).with_context(|| {
-            format!("cannot write {}: name another file with --latency-log", file.path.display())
-        })
+        lines
+            .as_ref()
+            .map(drop)
+            .map_err(|error| anyhow::anyhow!("{error}"))
+            .with_context(|| format!("cannot write {} (the --latency-log file)", file.path.display()))
     }
 
     fn write(&self, write: impl FnOnce(&mut BufWriter<File>) -> io::Result<()>) {

@@ -135,7 +135,7 @@ pub fn print_result(
     }
     if let Some(file) = &measured.html {
         std::fs::write(file, html::render(bench, &settings, &figures, measured))
-            .with_context(|| format!("cannot write {}: name another file with --html", file.display()))?;
+            .with_context(|| format!("cannot write {} (the --html file)", file.display()))?;
     }
     match &measured.failure {
         Some(failure) => bail!("{} records failed; the first error was: {failure}", count(measured.failed)),
@@ -194,8 +194,10 @@ fn to_text(measured: &BenchResult) -> String {
     }
     if measured.unsent > 0 {
         let unsent = count(measured.unsent);
-        text +=
-            &format!("records scheduled but never sent: {unsent}; latencies are therefore lower bounds\n");
+        text += &format!(
+            "records scheduled but never sent: {unsent}; their waiting time is not counted, so the true latencies \
+             are higher\n"
+        );
     }
     if let Some(costs) = &measured.costs {
         text += &costs.lines(measured.records, seconds);

@@ -55,7 +55,7 @@ impl BrokerChecks {
             Err(reason) => {
                 let silent = vec![format!("the broker does not answer ({reason})")];
                 let unknown =
-                    vec!["the broker does not answer, so the effect of stopping it is unknown: see `raftline cluster \
+                    vec!["the broker does not answer, so the effect of stopping it is unknown. See `raftline cluster \
                      health`".into()];
                 let (not_live, not_ready) = (silent.clone(), silent);
                 return Self { not_live, not_ready, not_safe_to_stop: unknown, ..Self::default() };

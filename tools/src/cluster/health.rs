@@ -181,13 +181,13 @@ fn of_node(status: &NodeStatus) -> Vec<String> {
     if !condition.stuck_shards.is_empty() {
         let what = match condition.stuck_shards.as_slice() {
             [shard] => format!(
-                "shard {shard} is stalled: this partition thread or its disk hangs, so its partitions make no \
-                 progress on this broker"
+                "shard {shard} is stalled: the shard (a thread that serves partitions) or its disk hangs, so its \
+                 partitions make no progress on this broker"
             ),
             shards => {
                 format!(
-                    "shards {} are stalled: these partition threads or their disk hang, so their partitions make \
-                     no progress on this broker",
+                    "shards {} are stalled: these shards (threads that serve partitions) or their disk hang, so \
+                     their partitions make no progress on this broker",
                     output::nodes(shards)
                 )
             }
@@ -322,8 +322,8 @@ fn leaderless(sight: &ClusterSnapshot) -> Vec<String> {
         let (places, replicas) = (abbreviate(&places), output::nodes(&replicas));
         format!(
             "{places} {has} no leader: a majority of nodes {replicas} has to be up, with their replicas \
-             online{witness}. If those replicas, or the files with those brokers' Raft terms and votes, are \
-             permanently lost, see `raftline partition recover`"
+             online{witness}. If the data of those brokers is permanently lost, see \
+             `raftline partition recover`"
         )
     };
     among.into_iter().map(line).collect()
@@ -436,8 +436,8 @@ fn missing_kafka_listeners(sight: &ClusterSnapshot) -> Option<String> {
     let without: Vec<String> = without.map(|broker| format!("node {}", broker.node)).collect();
     (!without.is_empty() && without.len() < brokers.len()).then(|| {
         format!(
-            "there is no Kafka listener on {}, so Kafka clients cannot use the partitions that are led there: start \
-             every broker with --kafka",
+            "there is no Kafka listener on {}, so Kafka clients cannot use the partitions whose leader is there. \
+             Start every broker with --kafka",
             without.join(", ")
         )
     })
@@ -468,20 +468,20 @@ fn uneven_leaders(sight: &ClusterSnapshot) -> Option<String> {
     }
     let total: usize = led.values().sum();
     let (most, least) = (led.values().max()?, led.values().min()?);
-    let hint = "leaders are rebalanced once brokers have been healthy for a while, except on pinned partitions, whose \
-     preferred leader an operator chose. Unpin one with `raftline partition move TOPIC/PARTITION --replicas \
-     NODE,... --unpinned`";
+    let hint = "The cluster rebalances leaders once the brokers have been healthy for a while, but skips \
+        pinned partitions (those whose preferred leader an operator chose). To unpin one, run \
+        `raftline partition move TOPIC/PARTITION --replicas NODE,... --unpinned`";
     if led.len() > 1 && total >= led.len() && *most == total {
         let node = led.iter().find(|(_, count)| *count == most).map_or(0, |(node, _)| *node);
         return Some(format!(
-            "node {node} leads all {total} replicated partitions, and the other brokers lead none: {hint}"
+            "node {node} leads all {total} replicated partitions, and the other brokers lead none. {hint}"
         ));
     }
     let fair = total / led.len();
     if most - least > (fair / 2).max(2) {
         let counts: Vec<String> =
             led.iter().map(|(node, count)| format!("node {node} leads {count}")).collect();
-        return Some(format!("leaders are uneven: {}: {hint}", counts.join(", ")));
+        return Some(format!("leaders are uneven: {}. {hint}", counts.join(", ")));
     }
     None
 }

@@ -31,7 +31,7 @@ pub async fn set_cordoned(common: &GlobalOptions, node: u32, cordoned: bool) -> 
 pub async fn set_priority(common: &GlobalOptions, node: u32, priority: u32) -> anyhow::Result<()> {
     common.client().await?.admin().set_leader_priority(NodeId(node), priority).await?;
     let follows = if priority == 0 {
-        "the broker hands each partition that it leads to another replica, where one is available"
+        "it gives up the leadership of every partition that has another available replica"
     } else {
         "leaders will be rebalanced shortly"
     };

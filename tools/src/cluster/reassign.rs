@@ -6,7 +6,7 @@ use crate::cluster::backlog::{Backlogs, backlog_suffix};
 use crate::global_options::GlobalOptions;
 use crate::output::{self, OutputFormat, print, print_json};
 use crate::partition::{StalledMoves, check_destination, has_arrived};
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{bail, ensure};
 use raftline_client::ErrorCode;
 use raftline_client::Pinning;
 use raftline_client::descriptions::{BrokerInfo, ClusterMetadata, PartitionInfo, TopicInfo};
@@ -242,10 +242,10 @@ async fn perform_moves(
             let replicas: Vec<NodeId> = replicas.iter().copied().map(NodeId).collect();
             let options = MoveOptions::default().witness(None).pinning(Pinning::Unchanged);
             let asked = admin.move_with(topic, PartitionIndex(*partition), &replicas, options).await;
-            asked.with_context(|| {
-                format!(
-                    "{topic}/{partition} was not moved; {done} of {} partitions are moved and {} are in progress: \
-                     run the command again to continue",
+            asked.map_err(|error| {
+                anyhow::anyhow!(
+                    "stopped at {topic}/{partition}: {error}\n{done} of {} partitions are moved and {} are in \
+                     progress. Once the cause is fixed, run the command again to move the rest",
                     moves.len(),
                     under_way.len()
                 )

@@ -161,7 +161,7 @@ impl<'s> Loss<'s> {
             ),
             Err(why) => match self.recreate_on {
                 Some(node) => format!(
-                    "{place}: ALL its records are lost, including any on node {}: the partition restarts empty on \
+                    "{place}: ALL its records are lost, including any on node {}. The partition restarts empty on \
                      node {node}{closed}\n",
                     output::nodes(&self.partition.replicas)
                 ),
@@ -242,12 +242,12 @@ pub async fn partitions(
         (false, _) => "",
         (true, false) => {
             "If no broker with a copy of the partition can be brought back, add --empty to recreate the partition \
-         without records"
+             without records"
         }
         (true, true) => {
-            "Recreating a partition requires a reachable broker that has none of the partition's files and was \
-             never its witness (a voting-only replica): choose such a broker with --to, add a new broker, or \
-             delete the topic"
+            "No reachable broker can recreate the partition: the broker must have none of the partition's files, \
+             and must never have been its witness (a voting-only replica). Choose such a broker with --to, add a \
+             new broker, or delete the topic"
         }
     };
     ensure!(!orders.is_empty(), "{}", format!("{plan}{without_copy}").trim_end());
@@ -310,11 +310,13 @@ async fn submit_recoveries(
             (looked, looks) = (Instant::now(), looks + 1);
         };
         match admin.recover_partition(request).await {
-            Err(refusal) if refusal.code() == Some(ErrorCode::InvalidRequest) => bail!("{so_far}: {refusal}"),
-            outcome => outcome.with_context(|| {
-                format!(
-                    "{so_far}, and perhaps {topic}/{partition} too: run the command again for the \
-                    remaining partitions"
+            Err(refusal) if refusal.code() == Some(ErrorCode::InvalidRequest) => {
+                bail!("{refusal} ({so_far})")
+            }
+            outcome => outcome.map_err(|error| {
+                anyhow::anyhow!(
+                    "{error}\n{so_far}, and perhaps {topic}/{partition} too. Run the command again for the \
+                     remaining partitions"
                 )
             })?,
         }
@@ -343,16 +345,16 @@ pub async fn metadata(common: &GlobalOptions, args: RecoverArgs) -> anyhow::Resu
         0 => String::new(),
         count => format!(
             "Node {node} has {count} metadata changes that may never have been committed. The recovery keeps \
-             them. Afterwards, `raftline partition recover --all` lists any partitions that these changes create \
-             or move. If the changes add a broker that is unreachable, that broker's data directory is abandoned \
+             them. If they create or move partitions, `raftline partition recover --all` lists those partitions \
+             afterwards. If they add a broker that is unreachable, that broker's data directory is abandoned \
              too.\n"
         ),
     };
     let plan = format!(
-        "The metadata will be recovered from node {node}. Topics, configs and schemas that \
-            it has not received are lost.\nUser and ACL changes may be lost too: a revoked password or \
-            permission may become valid again.\nThe data directories of node {} are permanently \
-            abandoned, with all their replicas. Partitions without a leader: {}\n{}{unsure}",
+        "The metadata will be recovered from node {node}. Topics, configs and schemas that this node has not \
+         received are lost.\nUser and ACL changes may be lost too: a revoked password or permission may become \
+         valid again.\nThe data directories of node {} are permanently abandoned, with all their replicas. \
+         Partitions without a leader: {}\n{}{unsure}",
         output::nodes(&nodes),
         losses.len(),
         losses.iter().map(Loss::line).collect::<String>()

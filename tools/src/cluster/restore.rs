@@ -48,8 +48,9 @@ pub(super) fn run(common: &GlobalOptions, args: &RestoreArgs) -> anyhow::Result<
         Some(to) => {
             restore.write(&to)?;
             lines.push(
-                "The new cluster has a new id. Start its brokers as follows. If you move a directory to another \
-                 disk, its broker refuses to start and prints a token: add that token with --adopt-copy-token."
+                "The new cluster has a new id. If you move a data directory to another disk, its broker refuses \
+                 to start and prints a token; pass that token with --adopt-copy-token. Start the brokers as \
+                 follows:"
                     .to_owned(),
             );
             let peers: Vec<String> =

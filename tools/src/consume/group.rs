@@ -6,7 +6,7 @@ use crate::clock;
 use crate::global_options::GlobalOptions;
 use crate::schema::codec::SchemaReader;
 use crate::timeouts::{self, Source};
-use anyhow::{Context as _, anyhow};
+use anyhow::anyhow;
 use raftline_client::descriptions::CommittedOffset;
 use raftline_client::{
     Admin, Client, ConsumeError, ConsumedRecord, GroupConsumeError, GroupConsumer, GroupConsumerConfig,
@@ -101,10 +101,10 @@ pub(super) async fn run(
     };
     let closed = tokio::time::timeout(common.timeout(), consumer.close()).await;
     ended.map_err(|error| with_hint(error, group))?;
-    Ok(closed.with_context(|| {
-        format!(
-            "the group's coordinator did not answer the last commit within --timeout {} s: \
-                records read since the previous commit will be read again",
+    Ok(closed.map_err(|_| {
+        anyhow!(
+            "records read since the previous commit may be read again, because the group's coordinator did not \
+             answer the last commit within --timeout {} s",
             common.timeout
         )
     })??)
@@ -199,8 +199,8 @@ struct GroupEnd {
 impl GroupEnd {
     fn new(common: &GlobalOptions, admin: Admin, group: &str, EndOffsets { missing }: EndOffsets) -> Self {
         let text = format!(
-            "read this consumer's partitions to the end: waiting for the other members of group `{group}` to \
-             commit the end offsets of the remaining partitions"
+            "this consumer has read its partitions to the end, and is waiting for the other members of group \
+             `{group}` to commit the end offsets of the remaining partitions"
         );
         let others_are_late = Notice::new(common, text);
         Self { admin, group: group.to_owned(), missing, needs_check: true, asked: None, others_are_late }
@@ -251,8 +251,8 @@ impl GroupEnd {
 fn with_hint(error: GroupConsumeError, group: &str) -> anyhow::Error {
     match error {
         GroupConsumeError::Consume(ref error @ ConsumeError::OffsetOutOfRange { ref topic, .. }) => anyhow!(
-            "{error}: run `raftline group reset {group} --topic {topic} --to-earliest` to \
-                resume from the earliest record"
+            "{error}. To move the group to the earliest record, run `raftline group reset {group} --topic {topic} \
+             --to-earliest`"
         ),
         other => other.into(),
     }

@@ -128,7 +128,10 @@ pub fn compare(history: &PartitionHistory, found: &[ReadBack], lines: &[Bytes], 
             LineResult::NotStored(why) => {
                 findings.unexpected += 1;
                 findings.example(|| {
-                    format!("line {line} is at offset {offset}, but was reported as not stored: {why}")
+                    format!(
+                        "line {line} is at offset {offset}, although the producer had reported it as not \
+                         stored. The producer's error was: \"{why}\""
+                    )
                 });
             }
         }

@@ -36,7 +36,7 @@ pub(super) async fn explain(
             let found = unhealthy(&take_snapshot(admin, Instant::now() + common.timeout()).await?);
             anyhow::ensure!(found.cause != "none", error);
             let sentence = format!(
-                "Group {name} can neither commit nor rebalance: no coordinator answers for it. {}",
+                "Group {name} can neither commit nor rebalance, because its coordinator does not answer. {}",
                 found.sentence
             );
             return Ok(Explanation { cause: "no-coordinator", sentence, ..found });
@@ -143,7 +143,8 @@ fn cause(
         Some(_) if before.group.state != "Stable" && after.group.state != "Stable" => (
             "rebalancing",
             format!(
-                "it is still rebalancing after {seconds:.0} s ({}). Look for a member that hangs, or restarts over and over",
+                "the group is still rebalancing after {seconds:.0} s ({}). Look for a member that hangs or keeps \
+                 restarting",
                 after.group.state
             ),
         ),

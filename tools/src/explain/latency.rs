@@ -69,9 +69,9 @@ pub(super) async fn explain(
         None => (
             "no-traffic",
             format!(
-                "No batch of {topic} was acknowledged in {} s, or the topic has no per-topic \
-                    metrics. `raftline trace produce SCRATCH_TOPIC` times one record. It writes a real \
-                    record, so use a scratch topic",
+                "No batch of {topic} was acknowledged in {} s, or the topic has no per-topic metrics. To time one \
+                 record, run `raftline trace produce SCRATCH_TOPIC`. That command writes a real record, so use a \
+                 scratch topic",
                 window.as_secs()
             ),
         ),
@@ -147,8 +147,8 @@ fn cause(
     } else if sync.max(trip) < took * CAUSE_SHARE_MIN {
         (
             "unknown",
-            "fsync, network and thread load do not explain the delay. `raftline trace produce \
-            SCRATCH_TOPIC` shows where one record waits. It writes a real record, so use a scratch topic"
+            "fsync, network and thread load do not explain the delay. To see where one record waits, run \
+             `raftline trace produce SCRATCH_TOPIC`. That command writes a real record, so use a scratch topic"
                 .to_owned(),
         )
     } else if sync >= trip {

@@ -98,7 +98,7 @@ impl PartitionView<'_> {
             None => format!("broker {node} is up"),
         });
         format!(
-            "{how_long}: {}. It needs {} of its {count} replicas to elect a leader",
+            "{how_long}: {}. The partition needs {} of its {count} replicas to elect a leader",
             clauses.collect::<Vec<_>>().join("; "),
             count / 2 + 1
         )

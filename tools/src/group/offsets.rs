@@ -153,7 +153,7 @@ impl OffsetChange {
         }
         admin.group_members(&self.group).await.map(drop).map_err(|error| match error.code() {
             Some(ErrorCode::GroupNotFound) => {
-                anyhow!("{error}; add --new to create the group")
+                anyhow!("{error}. To create the group with these offsets, add --new")
             }
             _ => error.into(),
         })

@@ -93,8 +93,9 @@ fn compare_entries(logs: &[Option<Log<OfflineDisk>>], comparison: &mut Compariso
             if other != entry && !is_compacted(&entry, &other, *gaps_through) {
                 let what = if other.0 == entry.0 { "payload" } else { "header" };
                 comparison.difference = Some(format!(
-                    "entry {} of copy {one} and entry {} of copy {copy} differ in {what}",
-                    entry.0.id, other.0.id,
+                    "{} in copy {one} and {} in copy {copy} differ in {what}",
+                    super::entry_name(&entry.0),
+                    super::entry_name(&other.0),
                 ));
                 return Ok(());
             }
@@ -194,8 +195,8 @@ fn result(comparison: &Comparison) -> String {
         (None, None) if comparison.floor_known => "identical up to the shortest log".into(),
         (None, None) => {
             format!(
-                "identical up to the shortest log; a copy may still lack its last entries, which cannot be \
-                 checked: {NO_STATE_FILE}"
+                "identical up to the shortest log, but a copy may lack its last entries. This cannot be checked, \
+                 because {NO_STATE_FILE}"
             )
         }
     }

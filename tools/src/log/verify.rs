@@ -43,13 +43,14 @@ impl LogCheck {
             ),
             (None, false, 0) => {
                 format!(
-                    "ok as far as it goes, but whether entries are missing at the end is unknown: {NO_STATE_FILE}"
+                    "ok as far as it goes, but whether entries are missing at the end is unknown, because \
+                     {NO_STATE_FILE}"
                 )
             }
             (None, false, bytes) => {
                 format!(
                     "UNKNOWN: {bytes} bytes after the last entry are a torn tail (an interrupted write), or \
-                     damage: {NO_STATE_FILE}"
+                     damage. The check cannot tell which, because {NO_STATE_FILE}"
                 )
             }
         }
@@ -58,8 +59,8 @@ impl LogCheck {
 
 /// The message that explains why a log's fsynced length is unknown, and what that means for the check.
 pub(super) const NO_STATE_FILE: &str = "the shard's state file, which records how much of each log was \
-    fsynced, was not found. Specify the directory in \
- its original place, with `shard-N` beside `groups`";
+    fsynced, was not found. For a full check, use the log inside its data directory, where `shard-N` is beside \
+    `groups`";
 
 /// Checks one log. Its entries must be intact and consecutive, and each batch must have a valid checksum, counts and
 /// records.
@@ -86,7 +87,7 @@ pub fn check(place: &LogLocation) -> LogCheck {
         match check_batch(&header, &payload) {
             Ok(records) => checked.records += records,
             Err(reason) => {
-                checked.damage = Some(format!("entry {}: {reason}", header.id));
+                checked.damage = Some(format!("{}: {reason}", super::entry_name(&header)));
                 return checked;
             }
         }
@@ -167,7 +168,7 @@ pub fn run(common: &GlobalOptions, dirs: &[PathBuf]) -> anyhow::Result<ExitCode>
         }
     }
     if common.output == OutputFormat::Text {
-        print(&table(&["LOG", ">ENTRIES", ">RECORDS", ">LAST", "STATE"], &rows))?;
+        print(&table(&["LOG", ">ENTRIES", ">RECORDS", ">LAST (TERM.INDEX)", "STATE"], &rows))?;
     }
     Ok(if sound { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

@@ -26,13 +26,14 @@ impl<'a> JsonRecord<'a> {
         if line.windows(3).any(|bytes| bytes == b"}\r{") {
             bail!(r"the lines end in CR without LF: add -D '\r'");
         }
-        serde_json::from_slice(line).context(r#"it is no object such as {"key": "k", "value": "v"}"#)
+        serde_json::from_slice(line)
+            .context(r#"the line is not a JSON object such as {"key": "k", "value": "v"}"#)
     }
 
     pub(super) fn fill(mut self, mut record: Record) -> anyhow::Result<Record> {
         // Otherwise a line that lacks its value by mistake would delete its key.
         if !self.0.contains_key("value") && !self.0.contains_key("value_base64") {
-            bail!(r#"it has no value: a tombstone is written "value": null"#);
+            bail!(r#"the JSON object has no value. For a tombstone, write "value": null"#);
         }
         (record.key, record.value) = (self.take_bytes("key")?, self.take_bytes("value")?);
         let partition =
@@ -42,7 +43,7 @@ impl<'a> JsonRecord<'a> {
         record.timestamp = self.take("timestamp").map(timestamp).transpose()?;
         if let Some(written) = self.take("headers") {
             let expected =
-                r#"its headers are neither {"NAME": "VALUE"} nor [{"name": "NAME", "value": "VALUE"}]"#;
+                r#"the headers are neither {"NAME": "VALUE"} nor [{"name": "NAME", "value": "VALUE"}]"#;
             record.headers.extend(headers(written).context(expected)?);
         }
         // Ignore the fields that say where the record was consumed from.
@@ -66,7 +67,10 @@ impl<'a> JsonRecord<'a> {
         match (self.take(name), self.take(&format!("{name}_base64"))) {
             (Some(_), Some(_)) => bail!("the JSON object has both {name} and {name}_base64: give only one"),
             (None, Some(coded)) => Ok(Some(
-                BASE64_STANDARD.decode(text(coded)?).with_context(|| format!("{name}_base64"))?.into(),
+                BASE64_STANDARD
+                    .decode(text(coded)?)
+                    .with_context(|| format!("{name}_base64 is not valid base64"))?
+                    .into(),
             )),
             (plain, None) => Ok(plain.map(text).transpose()?.map(Bytes::from)),
         }

@@ -185,10 +185,13 @@ impl SchemaReader {
                 let told = error.context(format!(
                     "the value at offset {offset} of partition {partition} cannot be decoded with a schema"
                 ));
-                if !(self.skips && is_its_own) {
-                    return Err(told.context(
-                        "stopped: add --skip-unreadable to skip such records, or omit --schema to print them undecoded",
-                    ));
+                if !is_its_own {
+                    return Err(told);
+                }
+                if !self.skips {
+                    bail!(
+                        "{told:#}\nAdd --skip-unreadable to skip such records, or omit --schema to print them undecoded"
+                    );
                 }
                 crate::output::note(&format!("skipped: {told:#}"));
                 return Ok(None);
