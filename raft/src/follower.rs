@@ -16,17 +16,20 @@ pub(crate) struct FollowerState {
     verified: Index,
     /// The highest commit index that the leader has sent.
     leader_commit: Index,
-    /// The leader's commit index when this replica's log first matched the leader's. A replica that rejoined without
-    /// its data may vote only after reaching this index. Entries up to it may have been committed by counting the lost
-    /// copy, whereas later ones cannot have been.
+    /// The leader's commit index when this follower's log first matched the leader's. A replica that rejoined without
+    /// its data may vote only after reaching this index. Entries up to it may have been committed by counting this
+    /// replica's lost log toward the majority, whereas later ones cannot have been.
     first_commit: Option<Index>,
-    /// The durable index in the last acknowledgement.
+    /// The last fsynced index that this follower has acknowledged to its leader.
     durable_reported: Index,
-    /// The number of the leader's latest request to confirm its leadership.
+    /// The number of the leader's latest request for followers to confirm that it still leads, which linearizable reads
+    /// need.
     round: Round,
-    /// The leadership confirmation number that the last acknowledgement echoed.
+    /// The number of the leader's request to confirm its leadership that this follower last echoed in an
+    /// acknowledgement.
     round_reported: Round,
-    /// Whether an acknowledgement must be sent after the current batch of inputs, and if so, whether it may be delayed.
+    /// Whether this follower must send its leader an acknowledgement after the current batch of inputs, and if so,
+    /// whether it may be delayed.
     answer: Option<Urgency>,
 }
 
@@ -50,7 +53,7 @@ impl FollowerState {
         self.first_commit.get_or_insert(commit);
     }
 
-    /// Schedules an acknowledgement even if no index has changed.
+    /// Makes this follower send its leader an acknowledgement, even if no index has changed.
     pub(crate) fn schedule_reply(&mut self) {
         self.answer = Some(Urgency::Now);
     }
@@ -262,8 +265,8 @@ impl Raft {
         self.advance_commit(through, outputs);
     }
 
-    /// Handles a reset, which the leader sends if its log starts after the end of ours or conflicts with ours at its
-    /// start.
+    /// Handles a leader's order to this follower to discard its log and restart at the leader's log start. The leader
+    /// sends it if its log starts after the end of the follower's, or conflicts with the follower's at its start.
     pub(crate) fn on_reset(
         &mut self,
         now: Monotonic,
@@ -326,7 +329,7 @@ impl Raft {
         }
     }
 
-    /// Sends the pending acknowledgement, if there is one and the term is durable.
+    /// Sends this follower's pending acknowledgement to its leader, if there is one and the current term is durable.
     pub(crate) fn flush_follower(&mut self, outputs: &mut Vec<Output>) {
         // The term must be durable before any entry is acknowledged in it. Otherwise:
         // 1. In term 5 we acknowledge entry (5, 9), which is durable although our term is not.
@@ -368,16 +371,19 @@ impl Raft {
     }
 }
 
-/// The result of the consistency check.
+/// The result of Raft's consistency check, in which a follower looks for the entry that precedes the leader's new
+/// entries.
 enum Agreement {
-    /// Our log holds the entry.
+    /// The follower's log holds the entry that precedes the leader's new entries.
     Holds,
-    /// Our log lacks the entry, and matches the leader's at no entry after `hint`.
+    /// The follower's log lacks the entry that precedes the leader's new entries, and matches the leader's log at no
+    /// entry after `hint`.
     Fails {
         /// The last entry at which the two logs may still match. See [`AppendResult::Rejected`].
         hint: EntryId,
     },
-    /// Our log has a different, committed entry at that index, which cannot happen unless data was lost.
+    /// The follower has a committed entry that differs from the leader's entry at the same index, which cannot happen
+    /// unless data was lost.
     Impossible,
 }
 

@@ -255,7 +255,8 @@ impl Raft {
         }
     }
 
-    /// Handles a follower whose log lacks `previous`, by probing at the last index where the logs may match.
+    /// Handles, on the leader, a follower that rejected an append because its log lacks `previous`. The next append
+    /// starts at the last index where the two logs may still match.
     fn on_rejected(
         &mut self,
         now: Monotonic,

@@ -25,9 +25,9 @@ pub(crate) struct LeaderState {
     uncommitted_bytes: u64,
     /// The last index that a majority holds, at least in memory.
     pub(crate) received: Index,
-    /// The last index that this leader is known to hold, at least in memory. It is the last entry appended before the
-    /// latest flush. If writing that entry had failed, the caller would have reported it by now, because
-    /// [`crate::types::Input::AppendFailed`] precedes every other input.
+    /// The last index that this leader's own log is known to hold, at least in memory. It is the last entry appended
+    /// before the latest call of `Raft::flush`. If writing that entry had failed, the caller would have reported it by
+    /// now, because [`crate::types::Input::AppendFailed`] precedes every other input.
     pub(crate) held: Index,
     /// The number of the latest request to followers to confirm this leadership, and whether it has been sent.
     round: (Round, RoundStage),
@@ -48,7 +48,8 @@ pub(crate) struct LeaderState {
 /// Whether the live voters are a majority.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Quorum {
-    /// A majority of the voters is alive, or the leader is still within its grace period for regaining one.
+    /// A majority of the voters is alive, or the leader is still waiting a limited time for a majority to come up
+    /// before it steps down.
     Held,
     /// Too few voters are alive.
     Lost,
@@ -57,9 +58,10 @@ pub(crate) enum Quorum {
 /// Whether the latest request to confirm leadership has been sent to the followers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RoundStage {
-    /// The leadership confirmation request will be sent by the next flush. All reads that arrive until then share it.
+    /// The leader's request to confirm its leadership will be sent at the end of the current batch of inputs. All reads
+    /// that arrive until then share it.
     Pending,
-    /// The confirmation request was sent, so a later read needs a new one.
+    /// The leader has sent its request to confirm its leadership, so a later read needs a new request.
     Dispatched,
 }
 
@@ -95,7 +97,8 @@ impl LeaderState {
         self.peers.iter_mut().find(|progress| progress.node == node)
     }
 
-    /// Applies a membership change. New peers are probed from the end of the log.
+    /// Updates the leader's list of peers after a membership change. For a new peer, the search for the last matching
+    /// entry starts at the end of the leader's log.
     pub(crate) fn apply_membership(
         &mut self,
         membership: &Membership,
@@ -122,8 +125,8 @@ impl LeaderState {
         peers.chain(hand_over).chain(self.quorum_deadline).chain(self.lag.and_then(|lag| lag.deadline)).min()
     }
 
-    /// Schedules a request to all peers to confirm this leadership, for the next flush. Returns the request's round
-    /// number.
+    /// Schedules a request to all peers to confirm this leadership, to be sent at the end of the current batch of
+    /// inputs. Returns the request's number (its round).
     pub(crate) fn request_confirmation(&mut self) -> Round {
         if let (Round(last), RoundStage::Dispatched) = self.round {
             self.round = (Round(last + 1), RoundStage::Pending);
@@ -168,7 +171,7 @@ impl LeaderState {
         }
     }
 
-    /// Restarts probing a peer whose node came up or restarted.
+    /// Makes the leader search again for the last matching entry of a peer whose node came up or restarted.
     pub(crate) fn peer_up(&mut self, now: Monotonic, node: NodeId, start: Index, config: &Config) {
         if let Some(progress) = self.progress_mut(node) {
             progress.alive = true;
@@ -176,7 +179,7 @@ impl LeaderState {
         }
     }
 
-    /// Pauses a peer whose node is down, and returns whether the quorum still holds.
+    /// Stops replicating to a peer whose node is down, and returns whether this leader still has a majority.
     pub(crate) fn peer_down(
         &mut self,
         now: Monotonic,
@@ -238,7 +241,8 @@ impl LeaderState {
         self.count_alive(now, membership, config)
     }
 
-    /// Restarts probing the peers whose next entry was trimmed and can no longer be sent.
+    /// Restarts replication at the new log start for each peer whose next entry was deleted by retention, and so can no
+    /// longer be sent.
     pub(crate) fn trimmed(&mut self, start: Index, now: Monotonic, config: &Config) {
         for progress in &mut self.peers {
             if progress.next <= start {
@@ -263,13 +267,13 @@ impl LeaderState {
         self.progress(node).filter(|progress| progress.joined).map(reached).unwrap_or_default()
     }
 
-    /// Adds an appended entry to the uncommitted total.
+    /// Counts an appended entry toward the leader's limits on uncommitted entries and bytes.
     pub(crate) fn note_proposed(&mut self, entry_bytes: u64) {
         self.uncommitted.push_back(entry_bytes);
         self.uncommitted_bytes += entry_bytes;
     }
 
-    /// Removes the entries through `through` from the uncommitted total.
+    /// Stops counting the entries through `through` toward the leader's limits on uncommitted entries and bytes.
     pub(crate) fn note_committed(&mut self, through: Index) {
         while self.uncommitted_from <= through {
             let Some(bytes) = self.uncommitted.pop_front() else { break };

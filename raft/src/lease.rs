@@ -32,7 +32,8 @@ impl Lease {
         }
     }
 
-    /// Ends the lease after a membership change, because the new voters have not promised to refrain from voting.
+    /// Ends the leader's lease after a membership change, because the new voters have not promised to refrain from
+    /// voting for another candidate.
     pub(crate) fn end(&mut self) {
         self.since = None;
     }

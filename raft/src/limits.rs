@@ -43,8 +43,8 @@ pub const TORN_WAIT: Duration = Duration::from_secs(10);
 /// campaigning, so a silent one must be offline.
 pub const SILENT_WAIT: Duration = Duration::from_secs(3);
 
-/// The first retry delay after the transport's queue was full is the resend interval divided by this value. The delay
-/// doubles with each further retry.
+/// If a leader cannot send an append because the transport's queue is full, it first retries after `Config::resend`
+/// divided by this value. The delay doubles with each further retry.
 pub const BUSY_RETRY_FRACTION: u32 = 8;
 
 /// The longest delay before a full transport queue is retried.

@@ -121,7 +121,8 @@ impl LogView {
         self.memberships.len() < before
     }
 
-    /// Restarts the log at `start`, with nothing durable. Returns whether the membership in force changed.
+    /// Discards all entries and restarts the log at `start`, with nothing durable. Returns whether the membership in
+    /// force changed.
     pub(crate) fn reset(&mut self, start: LogStart, membership: Option<Membership>) -> bool {
         let before = self.membership().clone();
         self.terms.reset(start.previous);

@@ -20,7 +20,8 @@ pub(crate) struct Progress {
     /// The last index known to match our log and be durable on the peer. Late or duplicate replies never lower it; only
     /// a reported loss does.
     pub(crate) matched: Index,
-    /// The last index known to match our log and be at least in the peer's memory. A reset lowers it.
+    /// The last index at which the peer's log is known to match the leader's, at least in memory. It is lowered when
+    /// the peer restarts or reconnects.
     pub(crate) received: Index,
     /// The commit index that the peer last reported.
     pub(crate) commit: Index,
@@ -32,13 +33,14 @@ pub(crate) struct Progress {
     catch_up_mark: Option<(Index, Monotonic)>,
     /// The next entry to send.
     pub(crate) next: Index,
-    /// Whether the peer is being probed or streamed to.
+    /// Whether the leader is still searching for the last entry that matches this peer's log, or is sending entries
+    /// without waiting for replies.
     pub(crate) phase: Phase,
     /// The index after the last entry that had been sent when pipelined replication to this peer was last interrupted.
     /// Rejections of earlier entries are stale; see [`Self::is_fresh_rejection`].
     broken_at: Index,
-    /// The index of the entry that the last resend timeout asked the peer about, with an empty append. It was the last
-    /// entry sent at that time.
+    /// The index of the last entry that had been sent when this peer last timed out. The leader then sent an empty
+    /// append to ask whether the peer has that entry.
     asked: Option<Index>,
     /// Whether an empty append must be sent even if there are no new entries, to show that the leader is alive or to
     /// check the peer's log.
@@ -53,7 +55,8 @@ pub(crate) struct Progress {
     sent_round: Round,
     /// The last commit index handed to the transport for this peer.
     sent_commit: Index,
-    /// The append that the caller was asked to send, until its `Replicated` input reports the outcome.
+    /// The append that the engine has asked its caller to send to this peer. It is kept until the caller reports the
+    /// outcome with a `Replicated` input.
     ordered: Option<NextAppend>,
     /// The exclusive end index and size in bytes of each unacknowledged message, oldest first.
     in_flight: VecDeque<(Index, u64)>,
@@ -61,7 +64,8 @@ pub(crate) struct Progress {
     /// When to check the peer's log again if it makes no progress. Invariant: set while the peer is up, has been sent
     /// an append, and has not acknowledged everything.
     resend_at: Option<Monotonic>,
-    /// When to retry sending after the transport's queue was full. The peer's resend timer is suspended until then.
+    /// When the leader retries sending to this peer, after the transport's queue was full. Until then, the peer is not
+    /// timed out for making no progress.
     busy_until: Option<Monotonic>,
     /// The last retry delay for a full queue, which doubles until the peer replies. Otherwise every group would retry
     /// at full rate over a link that is broken in one direction.
@@ -77,16 +81,17 @@ pub(crate) struct Progress {
 pub(crate) enum Phase {
     /// The leader is searching for the last matching entry. It sends one message at a time and does not advance `next`.
     Probe {
-        /// Whether the probe includes entries.
+        /// Whether the append with which the leader tests the peer's log includes entries.
         carry: ProbeContent,
-        /// Whether the probe has been sent.
+        /// Whether the append with which the leader tests the peer's log has been sent.
         sent: Sent,
     },
     /// Entries are sent without waiting for acknowledgements, up to the limits on unacknowledged bytes and messages.
     Stream,
 }
 
-/// Whether a probe includes entries.
+/// Whether a probe includes entries. A probe is an append with which the leader tests where a peer's log matches its
+/// own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ProbeContent {
     /// The probing append carries entries, because the peer will probably accept it.
@@ -95,7 +100,7 @@ pub(crate) enum ProbeContent {
     Nothing,
 }
 
-/// Whether a probe has been handed to the transport.
+/// Whether the leader has sent its current probe, an append that tests where a peer's log matches its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Sent {
     /// The probe awaits a reply.
@@ -254,7 +259,8 @@ impl Progress {
         }
     }
 
-    /// Records that the requested append was sent with the entries `[from, up_to)`.
+    /// Records that the caller has sent this peer the append that the leader requested, with the entries `[from,
+    /// up_to)`.
     pub(crate) fn ordered_sent(
         &mut self,
         from: Index,
@@ -288,7 +294,7 @@ impl Progress {
         }
     }
 
-    /// Backs off because the transport's queue was full.
+    /// Delays the next append to this peer, because the transport's queue was full.
     pub(crate) fn ordered_busy(&mut self, now: Monotonic, config: &Config) {
         self.ordered = None;
         self.wait_busy(now, config);
@@ -365,7 +371,8 @@ impl Progress {
         moved
     }
 
-    /// Updates the resend timer: restarts it after progress, and stops it if the peer is idle.
+    /// Updates the timer after which the leader checks this peer's log again. Restarts it if the peer made progress,
+    /// and stops it if the peer has acknowledged everything.
     pub(crate) fn rearm(&mut self, moved: bool, last: Index, commit: Index, now: Monotonic, config: &Config) {
         if self.is_idle(last, commit) {
             self.in_flight.shrink_to_fit();
@@ -394,7 +401,7 @@ impl Progress {
         }
     }
 
-    /// Discards the in-flight state and restarts replication at `next` in `phase`.
+    /// Forgets the unacknowledged messages to this peer, and restarts replication at the entry `next` in `phase`.
     pub(crate) fn probe(&mut self, next: Index, phase: Phase) {
         assert!(next > self.matched, "{}: probing below the matched index", self.node);
         if self.phase == Phase::Stream {
@@ -433,8 +440,8 @@ impl Progress {
         self.resend_at = Some(now + config.resend);
     }
 
-    /// Restarts probing after the peer's node restarted, came back or reconnected. Messages in flight and entries held
-    /// only in its memory may be lost.
+    /// Makes the leader search again for the last matching entry, after the peer's node restarted, came back or
+    /// reconnected. Messages in flight and entries held only in the peer's memory may be lost.
     pub(crate) fn reset(&mut self, now: Monotonic, start: Index, config: &Config) {
         let next = if self.matched > Index::ZERO { self.matched.next() } else { self.next };
         self.probe(next.max(start.next()), Phase::Probe { carry: ProbeContent::Nothing, sent: Sent::No });
@@ -453,7 +460,8 @@ impl Progress {
         self.asked_since = None;
     }
 
-    /// Runs the peer's resend and busy timers if they have expired.
+    /// Runs the leader's two timers for this peer if they have expired: one for a lack of progress, and one for
+    /// retrying after a full transport queue.
     pub(crate) fn tick(&mut self, now: Monotonic, config: &Config) {
         if !self.alive {
             return;

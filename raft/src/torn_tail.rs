@@ -20,11 +20,13 @@ use raftline_proto::time::Monotonic;
 /// votes or campaigns, so that it does not help to elect a leader that lacks the lost entries.
 #[derive(Debug)]
 pub(crate) struct TornTailWait {
-    /// The time of startup, or of the last contact with a leader.
+    /// When this replica began to collect the other replicas' log ends: at startup, or at its last contact with a
+    /// leader.
     since: Monotonic,
     /// The last entry that each peer reported, with the time of its latest report.
     ends: BTreeMap<NodeId, (Monotonic, EntryId)>,
-    /// For each peer whose node came up during this wait, the last time at which it did.
+    /// For each peer whose node came up while this replica was collecting the peers' log ends, the last time at which
+    /// it did.
     up_since: BTreeMap<NodeId, Monotonic>,
 }
 
@@ -39,8 +41,8 @@ impl TornTailWait {
         *self = Self::new(now);
     }
 
-    /// Returns whether `voter` is no obstacle to electing a candidate whose log ends with `last`. That is the case if
-    /// the voter's log is not more up to date, or if the voter has not reported its log end in time.
+    /// Returns whether, as far as `voter` is concerned, this replica may help to elect a candidate whose log ends with
+    /// `last`. It may if the voter's log is not more up to date, or if the voter has not reported its log end in time.
     fn allows(&self, now: Monotonic, last: EntryId, voter: NodeId, is_up: bool) -> bool {
         let heard = self.ends.get(&voter);
         if let Some((_, end)) = heard.filter(|(at, _)| now < *at + SILENT_WAIT) {
@@ -69,7 +71,8 @@ impl Raft {
         }
     }
 
-    /// Returns whether this replica may help to elect a candidate whose log ends with `last`.
+    /// Returns whether this replica may help to elect a candidate whose log ends with `last`. That is restricted only
+    /// if startup truncated an invalid end of this replica's log, which may have held acknowledged entries.
     pub(crate) fn may_elect(&self, now: Monotonic, last: EntryId) -> bool {
         let Some(torn) = &self.torn_wait else { return true };
         let mut others = self.membership().electors().filter(|voter| *voter != self.config.node);

@@ -147,7 +147,8 @@ pub enum Output {
         previous: EntryId,
         /// The first entry to send.
         from: Index,
-        /// One past the last entry to send. Equals `from` for an empty probe or a commit notice.
+        /// One past the last entry to send. Equals `from` for an append without entries, which only tests the
+        /// follower's log or announces the commit index.
         up_to: Index,
         /// The number of bytes that may still be sent to the follower without an acknowledgement.
         bytes_max: u64,

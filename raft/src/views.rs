@@ -90,7 +90,7 @@ impl Raft {
         self.log.id_at(index)
     }
 
-    /// Returns the number of terms that have entries, which determines the memory that the term map uses.
+    /// Returns the number of terms that have entries in the log. The engine's memory use grows with this number.
     #[must_use]
     pub fn term_count(&self) -> usize {
         self.log.term_count()

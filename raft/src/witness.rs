@@ -21,8 +21,8 @@ use raftline_proto::time::Monotonic;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Lag {
     index: Index,
-    /// The time until which the leader waits for the lagging voters before it demotes one, or `None` once that time has
-    /// passed.
+    /// The time until which the leader of a group with a witness waits for lagging voters before it demotes one to a
+    /// learner. `None` once that time has passed.
     pub(crate) deadline: Option<Monotonic>,
 }
 

@@ -25,8 +25,8 @@ pub(crate) enum AllocationWork<D: Disk> {
     Grow { file: Arc<D::File>, progress: Arc<FillProgress>, made: AllocationMode },
     /// Creates the next segment's file in advance, containing only zeros.
     CreateBlank { disk: D, path: PathBuf, blank: BlankFile, made: AllocationMode },
-    /// Extends a segment file to `up_to` for entries that are waiting for space. If a background job is filling the
-    /// file with zeros, that job continues after the new end.
+    /// Extends a segment file to `up_to` for entries that are waiting for space. If a background job is preallocating
+    /// the same file by writing zeros, that job continues after the new end.
     Reserve { file: Arc<D::File>, progress: Arc<FillProgress>, up_to: u64 },
     /// Extends the next segment's preallocated file, for entries that are waiting for space.
     GrowBlank { file: Arc<D::File>, blank: BlankFile, bytes: u64 },
@@ -54,14 +54,14 @@ pub(crate) struct FillProgress {
     mark: Mutex<FillMark>,
     /// A copy of the file's allocated length, [`FillMark::filled`], that can be read without the lock.
     filled_hint: AtomicU64,
-    /// Set once the log will not write to this file again.
+    /// Set once the log will not write to this segment file again, so that preallocating more of it is pointless.
     abandoned: AtomicBool,
 }
 
 struct FillMark {
     /// The file is allocated up to this byte.
     filled: u64,
-    /// The file offset at which zero-filling will stop.
+    /// The file offset up to which a background job is preallocating the segment file by writing zeros.
     up_to: u64,
     /// Set once the log allocates space in this file itself. No background job allocates after that.
     stopped: bool,
@@ -150,12 +150,14 @@ impl FillProgress {
         self.mark.lock().filled
     }
 
-    /// Tells the background zero-fill to stop, because the log will not write to this file again. Does not block.
+    /// Tells the background job that preallocates this file with zeros to stop, because the log will not write to the
+    /// file again. Does not block.
     pub(crate) fn abandon(&self) {
         self.abandoned.store(true, Ordering::Relaxed);
     }
 
-    /// Stops the background zero-fill after the chunk in progress, and returns the allocated length.
+    /// Stops the background job that preallocates this file with zeros, after its current write. Returns the allocated
+    /// length.
     pub(crate) fn stop(&self) -> u64 {
         let mut mark = self.mark.lock();
         mark.up_to = mark.filled;
@@ -163,7 +165,8 @@ impl FillProgress {
         mark.filled
     }
 
-    /// Fills the next chunk while holding the lock. Returns `false` when nothing is left to fill.
+    /// Preallocates the file's next chunk by calling `fill`, under the lock that keeps the log from writing there.
+    /// Returns `false` when nothing is left to preallocate.
     fn fill_chunk(&self, bytes_max: u64, fill: impl FnOnce(u64, u64) -> io::Result<()>) -> io::Result<bool> {
         let mut mark = self.mark.lock();
         if mark.filled >= mark.up_to || self.abandoned.load(Ordering::Relaxed) {
@@ -175,7 +178,8 @@ impl FillProgress {
         Ok(true)
     }
 
-    /// Reserves space up to `up_to` immediately, without waiting for the background zero-fill to get there.
+    /// Reserves disk space up to `up_to` immediately, without waiting for the background job that preallocates this
+    /// file with zeros.
     fn reserve_through(
         &self,
         up_to: u64,

@@ -39,7 +39,8 @@ pub struct CompactionRule {
     pub through: Index,
     /// Tombstones below this offset are also removed. Must not be lower than in an earlier compaction.
     pub tombstones_before: Offset,
-    /// The memory limit of the key table. If the keys do not fit, the log is read several times.
+    /// The memory limit of the table that holds each record key's last offset. If the keys do not fit, the log is read
+    /// several times.
     pub memory_bytes_max: u64,
 }
 
@@ -202,7 +203,8 @@ impl<D: Disk> Log<D> {
         ranges.map(|range| (range.clean_through, range.tombstones_before)).max().unwrap_or_default()
     }
 
-    /// Opens a new segment if the last one holds entries at or below `through`.
+    /// Starts a new segment if the last one holds entries at or below `through`, because compaction rewrites only
+    /// sealed segments.
     fn seal(&mut self, through: Index) -> Result<(), AppendError> {
         let concerned = self.segments.last().is_some_and(|active| active.base_index() <= through);
         if !concerned {
@@ -278,7 +280,8 @@ impl Replaced {
 }
 
 impl<D: Disk> TempFiles<D> {
-    /// Returns the temporary path for the output of pass `round` that starts with segment `sequence`.
+    /// Returns the temporary path of a compacted file. `round` is the number of the compaction's pass over the log, and
+    /// `sequence` is the first segment that the file replaces.
     fn path(&self, sequence: u64, round: u32) -> PathBuf {
         self.dir.join(format!("{sequence:016x}.{round}{SUFFIX}"))
     }

@@ -1,5 +1,5 @@
-//! Iterates over a log's frames (entries and gaps) in order. Checks each header against its position in the log, and
-//! verifies the checksum of each frame that is read in full.
+//! Iterates in order over a log's stored entries and the placeholders for compacted entries, together called frames.
+//! Checks each header against its position in the log, and verifies the checksum of each frame that is read in full.
 
 use crate::disk::{Disk, DiskFile};
 use crate::error::{Damage, HeaderError, ReadError};
@@ -14,7 +14,7 @@ use raftline_proto::ids::{Index, Offset};
 use std::io;
 
 impl<D: Disk> Log<D> {
-    /// Returns a cursor at the frame that holds the entry `from`.
+    /// Returns a cursor at the entry `from`, or at the placeholder that compaction left in its place.
     pub(crate) fn cursor_from_index(&self, from: Index) -> EntryCursor<'_, D> {
         if let Some(cursor) = self.cursor_in_copy(from) {
             return cursor;
@@ -55,7 +55,8 @@ impl<D: Disk> Log<D> {
         })
     }
 
-    /// Returns a cursor at `point` in segment `nth`, or at the segment's first frame.
+    /// Returns a cursor in segment `nth`, at the entry that the sparse index element `point` names, or else at the
+    /// segment's first entry.
     pub(crate) fn cursor_from(&self, nth: usize, point: Option<Point>) -> EntryCursor<'_, D> {
         let mut cursor = EntryCursor {
             log: self,
@@ -91,7 +92,8 @@ impl<D: Disk> Log<D> {
     }
 }
 
-/// A cursor over a log's stored entries and gaps (frames), which checks each header against its position in the log.
+/// A cursor over a log's stored entries and the placeholders for compacted entries. It checks each header against its
+/// position in the log.
 pub(crate) struct EntryCursor<'a, D: Disk> {
     log: &'a Log<D>,
     /// The position, in the log's list of segments, of the segment that holds the next entry.
@@ -136,7 +138,7 @@ impl Window {
         (self.nth, self.at, self.bytes.as_ptr()) == (other.nth, other.at, other.bytes.as_ptr())
     }
 
-    /// Returns the file's bytes `[from, up_to)`, which must be within the window.
+    /// Returns the file's bytes `[from, up_to)`, which must be within the range that this buffer holds.
     pub(crate) fn slice(&self, from: u64, up_to: u64) -> Bytes {
         self.bytes.slice(self.place(from)..self.place(up_to))
     }
@@ -151,7 +153,7 @@ impl Window {
     }
 }
 
-/// The location and header of one stored entry, or of one gap that replaces compacted entries.
+/// The location and header of one stored entry, or of one placeholder for consecutive entries that compaction removed.
 pub(crate) struct FrameLocation {
     pub(crate) nth: usize,
     pub(crate) at: u64,
@@ -215,7 +217,7 @@ impl<D: Disk> EntryCursor<'_, D> {
         }
     }
 
-    /// Verifies a frame's checksum and returns its payload.
+    /// Verifies a stored entry's checksum and returns its payload.
     pub(crate) fn payload(&mut self, step: &FrameLocation) -> Result<Bytes, ReadError> {
         self.frame(step).map(|window| window.slice(step.payload_at(), step.end()))
     }

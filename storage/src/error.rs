@@ -35,7 +35,7 @@ pub enum OpenError {
         at: u64,
         /// The location of the corruption, as a byte position in the whole log.
         position: Position,
-        /// The position up to which the log was known to be durable.
+        /// The byte position up to which the log was known to be fsynced.
         floor: Position,
         reason: Damage,
     },

@@ -1,8 +1,8 @@
-//! The footer of a sealed segment, which holds everything that recovery would learn by scanning it
-//! (docs/decisions/0022). `FORMAT.md` has the layout.
+//! The footer of a sealed segment: an index and summary at the end of the file, with everything that startup would
+//! otherwise learn by scanning the segment (docs/decisions/0022). `FORMAT.md` has the layout.
 //!
 //! A footer is a cache. It is written some time after the segment's last entry commits, and is never fsynced. If it is
-//! missing, torn or from another segment, recovery scans the segment instead.
+//! missing, incomplete or from another segment, recovery scans the segment instead.
 
 use crate::allocate::whole_pages;
 use crate::disk::{Disk, DiskFile};
@@ -32,8 +32,9 @@ pub struct FooterJob<D: Disk> {
 }
 
 impl<D: Disk> Log<D> {
-    /// Returns a job that writes the footer of the next sealed segment that lacks one. The segment must have at least
-    /// `bytes_min`, and all its entries must be `committed`. Each segment is returned only once.
+    /// Returns a job that appends a footer (an index and summary that let startup skip scanning) to the next sealed
+    /// segment that lacks one. The segment must have at least `bytes_min`, and all its entries must be `committed`.
+    /// Each segment is returned only once.
     pub fn footer_wanted(&mut self, committed: Index, bytes_min: u64) -> Option<FooterJob<D>> {
         let durable = self.durability.through;
         let wants = |pair: &[Segment]| {
@@ -57,7 +58,8 @@ impl<D: Disk> Log<D> {
         })
     }
 
-    /// Returns the footer contents of an uncompacted segment, except for the summary.
+    /// Returns the facts about an uncompacted segment that its footer stores so that startup need not scan it. Omits
+    /// the entries from which a replica rebuilds its state.
     fn as_scanned(&self, segment: &Segment) -> Scanned {
         let (&Segment { header, up_to, end, next_offset, .. }, base) = (segment, segment.base_index());
         let first = self.term_at(base).map(|term| EntryId::new(term, base));
@@ -74,7 +76,8 @@ impl<D: Disk> Log<D> {
         if first.id.index == from { self.summaries.pop_front() } else { None }
     }
 
-    /// Returns the first index of the next segment that has a stored summary which the caller has not taken yet.
+    /// Returns the first index of the next segment whose summary the caller has not taken yet. A summary holds the few
+    /// entries from which a replica rebuilds its state.
     #[must_use]
     pub fn next_summary(&self) -> Option<Index> {
         self.summaries.front()?.first().map(|(first, _)| first.id.index)
@@ -106,7 +109,8 @@ impl<D: Disk> FooterJob<D> {
     }
 }
 
-/// Appends the footer for `scanned`, unless it would be too large.
+/// Appends a footer with the scan result `scanned` to a sealed segment, so that startup need not scan it again. Does
+/// nothing if the footer would be too large.
 pub(crate) fn append<F: DiskFile>(file: &F, scanned: &Scanned) -> io::Result<()> {
     let footer = encode(scanned);
     let bytes = footer.len() as u64;
@@ -216,5 +220,6 @@ fn decode(body: &[u8], header: SegmentHeader) -> Option<Scanned> {
 /// footer and scan the segment.
 const MAGIC: u32 = 0x3154_4652;
 const TRAILER_BYTES: u64 = 16;
-/// The size limit of a footer. Beyond it, scanning the segment is just as fast.
+/// The size limit of a segment's footer, the stored index that lets startup skip scanning the segment. Beyond this
+/// size, scanning is just as fast.
 const BODY_BYTES_MAX: u64 = 16 << 20;

@@ -16,8 +16,8 @@ pub(crate) struct Point {
     pub(crate) offset: Offset,
     /// The entry's offset in the file.
     pub(crate) at: u64,
-    /// The maximum timestamp from the segment's start up to the next point. Record timestamps may decrease, but their
-    /// running maximum does not, so it can be binary-searched.
+    /// The maximum timestamp from the segment's start up to the next element of the sparse index. Record timestamps may
+    /// decrease, but their running maximum does not, so it can be binary-searched.
     time_max: Option<Timestamp>,
 }
 
@@ -29,8 +29,8 @@ pub(crate) struct SparseIndex {
     time_first: Option<(Index, Timestamp)>,
 }
 
-/// The distance between two points of the sparse index. Reading the entry headers between them takes a few
-/// microseconds, and a point costs 40 bytes.
+/// The distance in bytes between two entries that a segment's sparse index lists. Reading the entry headers between
+/// them takes a few microseconds, and each listed entry costs 40 bytes.
 pub(crate) const POINT_EVERY_BYTES: u64 = 16 << 10;
 
 impl SparseIndex {
@@ -61,17 +61,17 @@ impl SparseIndex {
         self.time_first.map(|(_, time)| time)
     }
 
-    /// Returns the last point at or before the entry `index`.
+    /// Returns the last element of the sparse index at or before the entry `index`.
     pub(crate) fn by_index(&self, index: Index) -> Option<Point> {
         self.last_where(|point| point.index <= index)
     }
 
-    /// Returns the last point at or before the record `offset`.
+    /// Returns the last element of the sparse index at or before the record `offset`.
     pub(crate) fn by_offset(&self, offset: Offset) -> Option<Point> {
         self.last_where(|point| point.offset <= offset)
     }
 
-    /// Returns the last point at or before file offset `at`.
+    /// Returns the last element of the sparse index at or before file offset `at`.
     pub(crate) fn by_file_offset(&self, at: u64) -> Option<Point> {
         self.last_where(|point| point.at <= at)
     }

@@ -236,8 +236,9 @@ impl<D: Disk> SharedJournal<D> {
         !self.laps.iter().any(|lap| lap.files.contains_key(&group))
     }
 
-    /// Stops adding records to the current region of the journal file, so that the segment files it covers are fsynced
-    /// and released now. Used when their file descriptors are needed or the process is stopping.
+    /// Stops adding records to the journal region that is being filled (the file has two), so that the segment files
+    /// whose appends it holds are fsynced and released now. Used when their file descriptors are needed or the process
+    /// is stopping.
     pub fn end_lap(&mut self) {
         self.laps.iter_mut().filter(|lap| lap.is_open()).for_each(|lap| lap.stage = LapStage::Ended);
     }
@@ -252,8 +253,8 @@ impl<D: Disk> SharedJournal<D> {
         self.laps.iter().filter_map(of_lap).min()
     }
 
-    /// Runs the journal's timers. Schedules the fsync of the segments covered by a journal region that has reached its
-    /// age limit, and allows failed jobs to be retried.
+    /// Runs the write-ahead journal's timers. If its oldest records have reached their age limit, schedules the fsync
+    /// of the segments that they belong to. Also allows failed jobs to be retried.
     pub fn tick(&mut self, now: Monotonic) {
         for lap in &mut self.laps {
             if matches!(lap.stage, LapStage::Open(until) | LapStage::Refused(until) if until <= now) {
@@ -279,7 +280,7 @@ impl<D: Disk> SharedJournal<D> {
         Some(JournalJob { disk: self.disk.clone(), task })
     }
 
-    /// Returns the next job that fsyncs the segments covered by a full journal region. Unlike
+    /// Returns the next job that frees journal space by fsyncing the segments whose appends that space holds. Unlike
     /// [`SharedJournal::next_job`], it never returns a job that creates the journal file.
     pub fn next_checkpoint(&mut self) -> Option<JournalJob<D>> {
         let JournalFile::Open(file) = &self.file else { return None };

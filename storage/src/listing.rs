@@ -1,5 +1,5 @@
-//! Detects segment files that were deleted externally. A log keeps using an open file after it is unlinked, and the
-//! scrubber visits only files that still have a name.
+//! Detects segment files that were deleted externally. Nothing else would notice: a log keeps using an open file after
+//! it is unlinked, and the background checksum scan visits only files that still have a name.
 
 use crate::disk::Disk;
 use crate::error::ReadError;

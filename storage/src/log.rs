@@ -52,19 +52,20 @@ pub struct Log<D: Disk> {
     /// The first entry of each term. Invariant: strictly ascending in term and index.
     pub(crate) terms: Vec<EntryId>,
     pub(crate) memberships: Memberships,
-    /// The summaries from the footers of the segments that were not scanned when the log was opened. The caller takes
-    /// them to rebuild its state without reading those segments.
+    /// For each segment that was not scanned when the log was opened, the summary stored at its end: the few entries
+    /// from which a replica rebuilds its state. The caller takes them instead of reading those segments.
     pub(crate) summaries: VecDeque<SegmentSummary>,
     pub(crate) drafts: SummaryDrafts,
     pub(crate) write_buffer: WriteBuffer,
     pub(crate) durability: Durability<D>,
-    /// The segment that a truncation or reset still has to create, because there was no disk space for it.
+    /// The segment that a truncation or reset still has to create, because there was no disk space for it. Both
+    /// operations continue the log in a new segment.
     pub(crate) pending_segment: Option<Box<PendingSegment>>,
     /// A deletion of the oldest segments, which takes effect at the next confirmed fsync.
     pub(crate) pending_start: Option<PendingStart<D>>,
     /// The result of recent deletions of old segments, kept until the caller takes it.
     pub(crate) trim_report: Option<Box<TrimReport>>,
-    /// The preallocation in progress on the last segment.
+    /// The progress of the background job that is preallocating disk space in the last segment, if one is running.
     pub(crate) filling: Option<Arc<FillProgress>>,
     /// The preallocated file of the next segment, if it exists.
     pub(crate) blank: Option<BlankFile>,
@@ -556,5 +557,6 @@ impl<D: Disk> Log<D> {
     }
 }
 
-/// The chunk size for rewriting, at startup, the data that was not known to be fsynced.
+/// The chunk size for rewriting the end of a log at startup. Data that was not known to be fsynced may exist only in
+/// the page cache, so it is written again and fsynced.
 const RESYNC_BYTES: u64 = 256 << 10;

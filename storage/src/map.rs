@@ -122,13 +122,14 @@ static PAGES_LOST: AtomicU64 = AtomicU64::new(0);
 /// The address range of one map, readable by the signal handler, which must not lock or allocate.
 struct MapSlot {
     from: AtomicUsize,
-    /// The end address of the memory map, or 0 while this slot describes no map.
+    /// The end address of a memory map that the SIGBUS handler protects, or 0 while this table slot describes no map.
     up_to: AtomicUsize,
     /// The number of the map's pages that were unreadable when touched, and were replaced with zeros.
     lost: AtomicU64,
 }
 
-/// A block of address ranges for the signal handler. Blocks form a linked list and are never freed.
+/// A block of the table in which the SIGBUS handler looks up the address ranges of memory maps. Blocks form a linked
+/// list and are never freed.
 struct Row {
     places: [MapSlot; ROW],
     next: AtomicPtr<Row>,
@@ -155,12 +156,12 @@ static FIRST: Row = Row::new();
 /// map is created.
 static FREE: Mutex<Option<(Vec<&'static MapSlot>, &'static Row)>> = Mutex::new(None);
 
-/// Protects a map against lost pages, which occur if the file is shortened or an evicted page has a bad sector.
+/// Protects a memory map against lost pages, which occur if the file is shortened or an evicted page has a bad sector.
 /// Touching such a page raises SIGBUS, which by default ends the process.
 ///
-/// The handler replaces the page with zeros and counts it. The reader continues and finds a checksum mismatch, which
-/// closes one replica. The file is read with `pread` from then on. A signal for an address outside our maps is left to
-/// the previous handler.
+/// A signal handler replaces the page with zeros and counts it. The reader continues and finds a checksum mismatch,
+/// which takes one replica offline. The file is read with `pread` from then on. A signal for an address outside our
+/// maps is left to the previous handler.
 struct SigbusGuard(&'static MapSlot);
 
 impl SigbusGuard {

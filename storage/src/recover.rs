@@ -40,8 +40,8 @@ pub struct Recovery {
     pub bytes_cut: u64,
     /// Whether invalid data followed the last entry: an incomplete write, or corrupt entries.
     pub torn: bool,
-    /// The number of bytes that were written again and fsynced when the log was opened, because they were not known to
-    /// be durable.
+    /// The number of bytes at the log's end that were written again and fsynced when it was opened, because they may
+    /// have existed only in the page cache.
     pub bytes_settled: u64,
     /// Whether the directory holds segment files that were received from a leader but not installed
     /// ([`crate::ship::Staging`]).
@@ -72,7 +72,8 @@ pub(crate) struct Recovered {
     /// The first entry of each term.
     pub(crate) terms: Vec<EntryId>,
     pub(crate) memberships: Memberships,
-    /// The footer summaries of the segments that were not scanned.
+    /// For each segment that was not scanned, the summary stored in its footer: the few entries from which a replica
+    /// rebuilds its state.
     pub(crate) summaries: VecDeque<SegmentSummary>,
     /// The numbers of the segment files that are not part of the log.
     pub(crate) dead: Vec<u64>,

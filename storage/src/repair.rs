@@ -31,10 +31,10 @@ pub struct Repair<D: Disk> {
     missing: EntryRange,
     /// The corrupt byte range in the file, which may extend past the file's end.
     hole: Range<u64>,
-    /// The file offset for the next entry.
+    /// The file offset at which the repair writes the next entry that it receives from another replica.
     at: u64,
-    /// How many bytes of the corrupt range need not be filled with entries, because they held the headers of lost
-    /// segment files.
+    /// How many bytes of the log's corrupt range need not be filled with another replica's entries, because they held
+    /// the headers of lost segment files.
     headers_bytes: u64,
     /// The later segment files whose headers are corrupt. The repaired segment will hold their entries and replace
     /// them.
@@ -46,15 +46,17 @@ pub struct Repair<D: Disk> {
 /// The result of writing another replica's entries into a corrupt range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Patched {
-    /// These entries are still missing. The range is unchanged if the supplied entries were rejected.
+    /// These entries are still needed from another replica to repair the log. The range is unchanged if the supplied
+    /// entries were rejected.
     Missing(EntryRange),
-    /// The corrupt range is filled, durably. The log may have another one.
+    /// The corrupt range is durably replaced with intact entries. The log may have another corrupt range.
     Complete,
 }
 
 impl<D: Disk> Repair<D> {
-    /// Finds the first hole. `suspect` is a file to scan even if it has a footer. Returns `None` if no hole can be
-    /// filled, because the corruption is at either end of the log or in a compacted segment.
+    /// Finds the log's first corrupt range of entries, so that it can be replaced with another replica's entries. The
+    /// segment file `suspect` is scanned in full, even if its stored index would allow skipping it. Returns `None` if
+    /// no range can be replaced, because the corruption is at either end of the log or in a compacted segment.
     ///
     /// # Errors
     /// Fails if the files cannot be read.
@@ -137,7 +139,7 @@ impl<D: Disk> Repair<D> {
         }))
     }
 
-    /// Returns the range of entries to fetch.
+    /// Returns the range of entries that this corrupt log still needs from another replica.
     #[must_use]
     pub const fn missing(&self) -> EntryRange {
         self.missing
@@ -284,7 +286,8 @@ pub fn discard<D: Disk>(disk: &D, dir: &Path, group: GroupId, floor: Position) -
     swap_in(disk, &*file, &path)
 }
 
-/// Returns the offset and header of the first valid, wanted frame from `at`. Skips corrupt data byte by byte.
+/// Searches a corrupt segment file from offset `at` for the first valid entry that the caller wants, and returns its
+/// offset and header. Skips corrupt data byte by byte.
 fn find_frame<F: DiskFile>(
     reader: &mut Reader<'_, F>,
     mut at: u64,

@@ -51,13 +51,13 @@ impl SpaceDemand {
         self.bytes
     }
 
-    /// Returns whether the demand covers no entries.
+    /// Returns whether there are no entries to reserve disk space for.
     #[must_use]
     pub const fn is_empty(self) -> bool {
         self.bytes == 0
     }
 
-    /// Returns the combined demand of both.
+    /// Returns the disk space needs of both sets of entries together.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
         let times = match (self.times, other.times) {
@@ -111,7 +111,7 @@ impl<D: Disk> Log<D> {
             .map_or(SpaceStatus::Unknown, |work| SpaceStatus::NeedsAllocation(Allocation::new(work)))
     }
 
-    /// Returns whether the whole demand fits in space that is already allocated.
+    /// Returns whether all entries in `demand` fit into disk space that the log has already preallocated.
     #[must_use]
     pub fn has_space(&self, demand: SpaceDemand) -> bool {
         self.needs_one_file_at_most(demand) && self.shortfall(demand).is_none()

@@ -278,7 +278,8 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// Records the space allocated so far, without waiting for a running job.
+    /// Records how much of the last segment's file a background job has preallocated so far, without waiting for that
+    /// job.
     fn note_filled(&mut self, progress: &Arc<FillProgress>) {
         let Some(filling) = self.filling.take_if(|filling| Arc::ptr_eq(filling, progress)) else { return };
         if let Some(active) = self.segments.last_mut() {
@@ -290,7 +291,8 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// Stops the background zero-fill, and records the space that it allocated.
+    /// Stops the background job that preallocates the last segment's file with zeros, and records the space that it
+    /// allocated.
     pub(crate) fn stop_filling(&mut self) {
         if let Some(progress) = self.filling.take() {
             let filled = progress.stop();
@@ -315,9 +317,9 @@ pub(crate) fn exceeds_segment_ms(first: Option<Timestamp>, time: Option<Timestam
 
 /// Ensures that the segment's file has `needed` bytes of allocated space.
 ///
-/// If the background zero-fill is behind, the space is only reserved, so that the writing thread does not write
-/// everything twice. The write itself must not allocate: with delayed allocation, a full disk could fail the fsync,
-/// which ends the process.
+/// A background job normally preallocates the file by writing zeros. If that job is behind, the space is only reserved
+/// here, so that the writing thread does not write everything twice. The write itself must not allocate: with delayed
+/// allocation, a full disk could fail the fsync, which ends the process.
 pub(crate) fn grow<D: Disk>(
     files: &OpenFiles<D>,
     active: &mut Segment,

@@ -18,9 +18,10 @@ use std::path::{Path, PathBuf};
 pub struct Scrub<D: Disk> {
     disk: D,
     groups_dir: PathBuf,
-    /// The groups that remain in this pass, in ascending order. `None` between passes.
+    /// The Raft groups whose logs the current checksum scan still has to verify, in ascending order. `None` between
+    /// scans.
     groups: Option<VecDeque<GroupId>>,
-    /// The position that the scan has reached in the first remaining group.
+    /// The position that the checksum scan has reached in the log that it is verifying.
     place: ScrubPoint,
 }
 
@@ -32,7 +33,8 @@ struct ScrubPoint {
     at: u64,
 }
 
-/// A location at which the scrubber found no valid entry.
+/// A location at which the background checksum scan found no valid entry. The log may be corrupt there, or may simply
+/// end there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Suspect {
     /// The group that owns the log.
@@ -42,14 +44,14 @@ pub struct Suspect {
     pub at: u64,
 }
 
-/// The result of one scrub step.
+/// The result of one step of the background checksum scan.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Scrubbed {
     /// The number of bytes read.
     pub bytes: u64,
     /// The location at which the scan of a file stopped, if it did.
     pub suspect: Option<Suspect>,
-    /// Whether the pass is complete, so that the next step starts a new one.
+    /// Whether the checksum scan has now verified all logs, so that the next step starts a new scan.
     pub is_end: bool,
 }
 
@@ -133,7 +135,8 @@ enum Ended {
     At(u64),
 }
 
-/// Verifies a file's frames from `at`. Returns the number of bytes read, and where the scan continues or stopped.
+/// Verifies the checksums of a segment file's entries from offset `at`. Returns the number of bytes read, and where the
+/// scan continues or stopped.
 fn check_frames<F: DiskFile>(file: &F, at: u64, bytes_max: u64) -> io::Result<(u64, Ended)> {
     let len = file.len()?;
     let end = len.min(at.saturating_add(bytes_max.max(HEAD_BYTES_MAX)));
@@ -177,13 +180,13 @@ fn check_frames<F: DiskFile>(file: &F, at: u64, bytes_max: u64) -> io::Result<(u
 }
 
 impl<D: Disk> Log<D> {
-    /// Returns whether byte `at` of segment `sequence` holds live data. Opens no file.
+    /// Returns whether byte `at` of segment `sequence` is part of the current log. Opens no file.
     #[must_use]
     pub fn has_written(&self, sequence: u64, at: u64) -> bool {
         self.segments.iter().any(|segment| segment.header.sequence == sequence && at < segment.end)
     }
 
-    /// Checks whether the log is corrupt at a location that the scrubber suspects.
+    /// Checks whether the log is corrupt at a location where the background checksum scan found no valid entry.
     ///
     /// # Errors
     /// Reports corruption like [`Log::read_entries`].

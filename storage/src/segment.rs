@@ -111,7 +111,8 @@ pub const SEGMENT_HEADER_BYTES: u64 = 64;
 /// The size of both headers of a compacted segment.
 pub const COMPACTED_HEADER_BYTES: u64 = 128;
 
-/// The size of the membership block, which fits a joint membership with the maximum number of replicas.
+/// The size of the block after a segment's header that stores the Raft membership. It fits a joint membership with the
+/// maximum number of replicas.
 pub(crate) const MEMBERSHIP_BYTES: u64 = 1152;
 
 const _: () = assert!(8 + 13 + 4 * (REPLICAS_MAX + VOTERS_MAX) as u64 <= MEMBERSHIP_BYTES);
@@ -149,7 +150,7 @@ impl SegmentHeader {
         self.membership_at() + if self.has_membership { MEMBERSHIP_BYTES } else { 0 }
     }
 
-    /// Returns the file offset that a membership block has, if present.
+    /// Returns the file offset of the block that stores the Raft membership, if the segment has one.
     const fn membership_at(&self) -> u64 {
         if self.compacted.is_some() { COMPACTED_HEADER_BYTES } else { SEGMENT_HEADER_BYTES }
     }
@@ -392,7 +393,8 @@ pub(crate) struct Segment {
     pub(crate) dirty: Dirty,
     /// Whether the segment holds a snapshot.
     pub(crate) is_snapshot: bool,
-    /// Whether the segment has a footer, or a job to write one was issued.
+    /// Whether the segment has a footer (a stored index that lets startup skip scanning it), or a job to write one was
+    /// issued.
     pub(crate) has_footer: bool,
 }
 
@@ -407,7 +409,7 @@ pub(crate) struct Dirty {
 }
 
 impl Dirty {
-    /// Accounts for an entry that ends at file offset `end`.
+    /// Updates the segment's uncompacted part with an entry that ends at file offset `end`.
     pub(crate) fn note(&mut self, header: &SegmentHeader, index: Index, end: u64, time: Option<Timestamp>) {
         match header.compacted {
             Some(range) if index <= range.clean_through => self.at = end,
@@ -444,7 +446,7 @@ impl Segment {
         self.header.compacted.is_some_and(|range| self.end < range.end)
     }
 
-    /// Returns whether the segment has no live entries.
+    /// Returns whether the segment has no entries, not counting truncated ones.
     pub(crate) fn is_empty(&self) -> bool {
         self.up_to == self.base_index()
     }

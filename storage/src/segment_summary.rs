@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, VecDeque};
 /// the last batches of each idempotent producer. Batches are reduced to their headers.
 pub type SegmentSummary = Vec<(EntryHeader, Bytes)>;
 
-/// Builds a summary from a segment's frames.
+/// Collects from a segment the few entries that a replica needs to rebuild its state without reading the whole segment.
 #[derive(Default)]
 pub(crate) struct SummaryBuilder {
     kept: SegmentSummary,

@@ -64,7 +64,8 @@ pub struct Staging<D: Disk> {
 }
 
 impl<D: Disk> Staging<D> {
-    /// Creates the staging area for the log of `group` in `dir`.
+    /// Creates the temporary storage, in `dir`, for the segment files that a follower of `group` receives from its
+    /// leader.
     pub const fn new(disk: D, dir: PathBuf, group: GroupId) -> Self {
         Self { disk, dir, group }
     }

@@ -2,7 +2,8 @@
 //! so any corruption up to the last one falls into one of two cases:
 //!
 //! - It is before a complete snapshot. The log then starts at that snapshot.
-//! - It is in a snapshot whose contents follow from the preceding entries. Gaps then replace the snapshot.
+//! - It is in a snapshot whose contents follow from the preceding entries. Empty placeholder entries then replace the
+//!   snapshot.
 
 use crate::compact::create_replacing;
 use crate::disk::{Disk, DiskFile};
@@ -99,7 +100,7 @@ fn begin_with<D: Disk>(disk: &D, file: &Path, header: SegmentHeader) -> io::Resu
     file.sync_data()
 }
 
-/// Durably replaces the file `name` with a segment that has a gap for each entry through `last`.
+/// Durably replaces the file `name` with a segment that has an empty placeholder for each entry through `last`.
 fn replace_with_gaps<D: Disk>(
     disk: &D,
     name: &Path,

@@ -1,10 +1,10 @@
-//! A shard's state file, which holds the hard states, commit hints and durable floors of all its groups. An election
-//! storm across thousands of groups therefore costs one fsync.
+//! A shard's state file. For each of the shard's Raft groups it holds the term and vote, a known commit index, and how
+//! far the log is fsynced. Simultaneous elections in thousands of groups therefore cost one fsync.
 //!
 //! Records are appended in place. The file is rewritten (temporary file, fsync, rename) at every startup, and when it
 //! has grown to several times its live content. Each record stores the last record known to be fsynced at the time,
-//! which distinguishes corruption from a torn tail. Corruption is rejected with an error, because a forgotten vote can
-//! elect two leaders. A torn tail was never acted on, and is truncated.
+//! which distinguishes corruption from an incomplete write. Corruption is rejected with an error, because a forgotten
+//! vote can elect two leaders. An incomplete write was never acted on, and is truncated.
 
 mod floors;
 mod record;
@@ -63,7 +63,7 @@ pub struct StateReplacement {
     /// The index of the last metadata entry whose replica deletions this shard has applied. See
     /// [`StateFile::deletions_through`].
     pub deletions_through: Index,
-    /// How often the previous state file had been opened.
+    /// How often the file of Raft terms and votes that is being replaced had been opened.
     pub generation: u64,
     /// The total number of records that the new file should report as ever written. Peers treat a decrease of this
     /// number as a disk rollback. See [`StateFile::recorded`].
@@ -75,7 +75,7 @@ pub struct StateReplacement {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LazyWrites {
     /// Changed commit indexes and fsynced positions are not written now. They wait for the group's next change of term
-    /// or vote, or for a later flush.
+    /// or vote, or for a later write with `Flush`.
     Hold,
     /// Changed commit indexes and fsynced positions are written now. Used about once a second under traffic, and when
     /// the shard becomes idle or stops.
@@ -94,7 +94,8 @@ pub struct StateFile<D: Disk> {
     lazily_due: BTreeSet<GroupId>,
     /// The index of the last metadata entry whose replica deletions this shard has applied.
     deletions_through: Index,
-    /// Whether `deletions_through` still has to be written to the file.
+    /// Whether `deletions_through`, the metadata index through which replica deletions are applied, still has to be
+    /// written to the file.
     deletions_due: bool,
     /// The sequence number of the last record that holds a term and vote, or a group's removal.
     last_critical_record: u64,
@@ -304,14 +305,14 @@ impl<D: Disk> StateFile<D> {
         slot_file::read(disk, dir, shard).map(|content| (content.groups, content.deletions_through))
     }
 
-    /// Returns how many times a state file was opened in this directory, including this time.
+    /// Returns how many times this shard's file of Raft terms and votes has been opened, including this time.
     #[must_use]
     pub fn generation(&self) -> u64 {
         self.slot_file.known_synced().0
     }
 
-    /// Returns the number of records ever written in this directory that are known to be fsynced. It never decreases,
-    /// and a restart alone does not raise it, so a lower value reveals an older copy of the directory.
+    /// Returns the number of Raft state records that were ever written and fsynced in this shard's directory. It never
+    /// decreases, and a restart alone does not raise it, so a lower value reveals an older copy of the directory.
     #[must_use]
     pub fn recorded(&self) -> u64 {
         self.slot_file.records_synced()
@@ -335,8 +336,8 @@ impl<D: Disk> StateFile<D> {
         floors::inspect(disk, dir)
     }
 
-    /// Returns each log's fsynced position from the floors file alone, ignoring the state file. The result is empty if
-    /// the floors file is missing or corrupt.
+    /// Returns how far each log was fsynced according to the `floors` file alone, ignoring the older positions in the
+    /// file of Raft state. The result is empty if the `floors` file is missing or corrupt.
     #[must_use]
     pub fn floors(disk: &D, dir: &Path) -> BTreeMap<GroupId, Position> {
         floors::read(disk, dir).map(|found| found.floors).unwrap_or_default()
@@ -383,8 +384,8 @@ impl<D: Disk> StateFile<D> {
         self.due.insert(group);
     }
 
-    /// Raises the index known to be committed in a group. The value is written with a later flush. Ignores a lower
-    /// value.
+    /// Raises the index known to be committed in a Raft group. The value is not urgent, and is written to the file
+    /// later. Ignores a lower value.
     pub fn note_commit(&mut self, group: GroupId, commit: Index) {
         let state = self.groups.entry(group).or_default();
         if commit > state.commit_hint {
@@ -393,8 +394,8 @@ impl<D: Disk> StateFile<D> {
         }
     }
 
-    /// Raises the position up to which a group's log is known to be fsynced. The value is written with a later flush.
-    /// Ignores a lower value.
+    /// Raises the position up to which a Raft group's log is known to be fsynced. The value is not urgent, and is
+    /// written to the file later. Ignores a lower value.
     pub fn note_floor(&mut self, group: GroupId, floor: Position) {
         let state = self.groups.entry(group).or_default();
         if floor > state.floor {
@@ -404,12 +405,12 @@ impl<D: Disk> StateFile<D> {
         }
     }
 
-    /// Writes the fsynced positions of the logs and of this file to the floors file. Call it after a confirmed fsync
-    /// and before acknowledging the data. Otherwise recovery could mistake corruption of acknowledged data for an
-    /// incomplete write.
+    /// Records how far each log and this file of Raft state are fsynced, in a separate file named `floors`. Call it
+    /// after a confirmed fsync and before acknowledging the data. Otherwise recovery could mistake corruption of
+    /// acknowledged data for an incomplete write.
     ///
     /// # Errors
-    /// Any I/O error. The positions from the last flush then apply.
+    /// Any I/O error. The older positions in the file of Raft state then apply.
     pub fn write_floors(&mut self) -> io::Result<()> {
         self.floors.write(self.slot_file.known_synced())
     }

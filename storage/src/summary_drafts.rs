@@ -1,8 +1,9 @@
-//! Builds segment summaries while entries are written, so that writing a footer need not reread the segment
-//! (docs/decisions/0022).
+//! Collects a summary of each segment while its entries are written (docs/decisions/0022). The summary holds the
+//! entries from which a replica rebuilds its state, and is later stored in the segment's footer. Collecting it now
+//! saves rereading the segment then.
 //!
-//! A draft covers a segment from some entry to its end. It may be dropped at any time. The next draft then starts
-//! later, and the footer job reads the part before it.
+//! An unfinished summary, called a draft, covers a segment from some entry to its end. It may be dropped at any time.
+//! The next draft then starts later, and the job that writes the footer reads the part before it.
 
 use crate::segment::Segment;
 use crate::segment_summary::{SegmentSummary, SummaryBuilder};
@@ -14,9 +15,9 @@ pub(crate) struct SummaryDrafts(Vec<Draft>);
 
 struct Draft {
     sequence: u64,
-    /// The file offset at which this partial summary of the segment starts.
+    /// The file offset of the first entry that is covered by the summary being collected for this segment's footer.
     from: u64,
-    /// The file offset at which this partial summary of the segment ends.
+    /// The file offset after the last entry that is covered by the summary being collected for this segment's footer.
     up_to: u64,
     builder: SummaryBuilder,
 }
@@ -63,11 +64,12 @@ impl Draft {
     }
 }
 
-/// The number of bytes at the start of a segment for which no footer summary is collected in memory, so that a small
-/// log spends no memory on one.
+/// A log collects a summary of each segment while writing it, to store in the segment's footer. It skips this many
+/// bytes at the start of a segment, so that a small log spends no memory on a summary.
 const UNDRAFTED_BYTES: u64 = 256 << 10;
 
-/// A summary that is being collected is dropped when it holds this many producers and entries, which bounds its memory.
+/// The limit on the producers and entries in the summary that a log collects in memory for a segment's footer. At the
+/// limit, the summary is dropped, and writing the footer rereads that part of the segment.
 const DRAFT_COUNT_MAX: usize = 256;
 
 /// The number of recent segments whose footer summaries are kept in memory. Writing the footer of an older segment

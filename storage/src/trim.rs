@@ -25,8 +25,8 @@ pub(crate) struct PendingStart<D: Disk> {
     /// The index of its first entry.
     pub(crate) first: Index,
     pub(crate) file: Arc<D::File>,
-    /// The sequence number of the last fsync that was requested before the segment was flagged as the log's start. Only
-    /// a later fsync makes the flag durable.
+    /// The sequence number of the last fsync that was requested before this segment's header was marked as the log's
+    /// new start. Only a later fsync makes that mark durable.
     pub(crate) after: u64,
 }
 
@@ -131,7 +131,7 @@ impl<D: Disk> Log<D> {
         (header.base_offset > self.start.1).then(|| header.base_index())
     }
 
-    /// Returns the combined effect of the trims completed since the last call.
+    /// Returns the combined effect of the deletions of old segments that have completed since the last call.
     pub fn take_trim_report(&mut self) -> Option<TrimReport> {
         self.trim_report.take().map(|let_go| *let_go)
     }

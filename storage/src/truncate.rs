@@ -11,7 +11,8 @@ use std::io;
 
 /// A segment that a truncation or reset could not create, for lack of disk space or descriptors.
 pub(crate) struct PendingSegment {
-    /// The numbers of the obsolete segments that the new segment will replace.
+    /// The numbers of the segment files that a truncation or reset made obsolete. They stay until the segment that
+    /// replaces them has been created.
     pub(crate) dead: Vec<u64>,
     /// The log position after all bytes written to the segments that will be replaced.
     pub(crate) written: Position,
@@ -150,7 +151,8 @@ impl<D: Disk> Log<D> {
         self.pending_segment.is_some()
     }
 
-    /// Creates the pending segment, if any. The next write would also do so.
+    /// Creates the new segment that an earlier truncation or reset could not create, if there is one. The next write
+    /// would also do so.
     ///
     /// # Errors
     /// Fails if the segment still cannot be created.

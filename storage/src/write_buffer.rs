@@ -146,7 +146,7 @@ impl WriteBuffer {
         matches!(self.entries.front().map(|entry| entry.place), Some(EntryPlace::Snapshot { .. }))
     }
 
-    /// Returns the bytes of a run, for a vectored write.
+    /// Returns the bytes of the first buffered entries, as selected in `run`, for a vectored write.
     pub(crate) fn slices(&self, run: &Run) -> Vec<IoSlice<'_>> {
         let mut slices = Vec::with_capacity(run.count * 3);
         for entry in self.entries.iter().take(run.count) {

@@ -23,8 +23,8 @@ pub const REPLY_CHUNK_BYTES: usize = 128 << 10;
 /// Batches of at least this size are sent without being copied.
 pub const REPLY_SLICE_BYTES_MIN: usize = 60 << 10;
 
-/// How long a subscription's fetch waits inside the shard for new records before it is submitted again. If the client
-/// disconnects, its fetch therefore stays in the shard for at most this long.
+/// How long a subscription's fetch waits in its partition for new records before the gRPC API submits the fetch again.
+/// A disconnected client's fetch therefore keeps waiting for at most this long.
 pub const SUBSCRIBE_WAIT: Duration = Duration::from_secs(10);
 
 /// The maximum topics named in one metadata request.
@@ -37,7 +37,8 @@ pub const STATUS_GROUPS_MAX: usize = 10_000;
 /// `FORWARD_TIMEOUT`, because the heartbeat may have been forwarded to a coordinator on another broker.
 pub const HEARTBEAT_HOLD_MAX: Duration = Duration::from_secs(5);
 
-/// How long an incoming gRPC message waits for memory from the broker's budget before its stream fails.
+/// How long an incoming gRPC message waits for space within the broker-wide memory limit for such messages, before its
+/// stream fails.
 ///
 /// The timeout breaks a deadlock. The waiting stream's unread data fills the HTTP/2 connection window. Other streams on
 /// that connection then cannot finish receiving their messages, so they never release the memory that they hold.

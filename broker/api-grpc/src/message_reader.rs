@@ -1,4 +1,4 @@
-//! Receives gRPC messages into buffers that count against the broker's memory budget.
+//! Receives gRPC messages into buffers that count against a broker-wide memory limit.
 //!
 //! This replaces tonic's decoder, which allocates whatever size a message announces and keeps that buffer until the
 //! stream ends.
@@ -32,8 +32,8 @@ pub(crate) struct MessageReader {
 /// A complete message with its prefix.
 pub(crate) struct ReceivedMessage {
     pub(crate) framed: Bytes,
-    /// The message's reservation in the memory budget. Keep it until the message, and anything decoded from it, is
-    /// dropped or counted by another budget.
+    /// The message's share of the broker's memory limit for incoming gRPC messages. Keep it until the message, and
+    /// anything decoded from it, is dropped or counted against another limit.
     pub(crate) memory: Option<ReceiveMemory>,
 }
 

@@ -142,8 +142,8 @@ where
     }
 }
 
-/// Counts the messages of a client's call against the memory budget. For a unary call, returns the memory reserved for
-/// its request.
+/// Counts the messages of a client's call against the broker's memory limit for incoming gRPC messages. For a unary
+/// call, returns the memory reserved for its request.
 async fn budget_body(
     broker: &Arc<Broker>,
     (context, right): (&RequestContext, RequiredPermission),
@@ -179,7 +179,8 @@ fn is_grpc(request: &http::Request<Body>) -> bool {
         .is_some_and(|it| it.as_bytes().starts_with(b"application/grpc"))
 }
 
-/// Authenticates and admits a request using only its headers, so that a rejected client's body is never decoded.
+/// Authenticates a request and applies the client's quotas using only the headers, so that a rejected client's body is
+/// never decoded.
 async fn admit(
     broker: &Broker,
     visitor: &ClientIdentity,
@@ -233,12 +234,13 @@ fn parse_timeout(value: &str) -> Option<Duration> {
     Some(unit * count)
 }
 
-/// The names of the streaming methods. When a stream opens, only the admission hook runs, if a program that embeds the
-/// broker has installed one. The full checks run later, for each produce request or subscription reply.
+/// The names of the streaming gRPC methods. Quotas and topic permissions are not checked when such a stream opens, but
+/// later, for each produce request or subscription reply. If a program embeds the broker and has installed a hook that
+/// can deny requests, that hook does run when the stream opens.
 const STREAMS: [&str; 5] = ["Authenticate", "Produce", "TraceProduce", "Subscribe", "Watch"];
 
-/// The methods whose messages are limited to the size of a login message, so they need no memory from the budget. Of
-/// all other methods, only Produce receives a stream of requests.
+/// The gRPC methods whose messages may be no larger than a login message. They are too small to count against the
+/// broker's memory limit for incoming messages. Of all other methods, only Produce receives a stream of requests.
 const SMALL_MESSAGES: [&str; 4] = ["Authenticate", "Check", "Watch", "ServerReflectionInfo"];
 
 /// The methods of `api.proto` and of gRPC's health and reflection services, each with its kind of work and required

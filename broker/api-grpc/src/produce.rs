@@ -1,5 +1,5 @@
-//! The produce stream. Requests are validated and submitted in order, and replies are sent in the order in which the
-//! shards complete them.
+//! The gRPC produce stream. Requests are validated and submitted to their partitions in order, and replies are sent in
+//! the order in which the requests complete.
 
 use super::errors::{self, PartitionName};
 use super::message_reader::MessageReader;
@@ -98,8 +98,8 @@ struct InFlight {
     held: RequestPermits,
 }
 
-/// The resources that a request holds until its reply is sent: one of the stream's permits for requests in flight, and
-/// the guard from the admission checks.
+/// The resources that a produce request holds until its reply is sent: a permit that counts it against its stream's
+/// limit on requests in flight, and a guard that records its duration in the metrics.
 type RequestPermits = (OwnedSemaphorePermit, Admitted);
 
 type InFlightRequests = Arc<Mutex<HashMap<u64, InFlight>>>;

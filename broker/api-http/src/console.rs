@@ -57,7 +57,7 @@ pub(crate) struct Console {
 /// Each broker's response to a query about replicas: one state per requested Raft group, or an error.
 type ReplicaLogStates = BTreeMap<NodeId, Result<Vec<Option<ReplicaLogState>>, String>>;
 
-/// A console request that has passed the admission checks, and the identity of its user.
+/// A console request that has passed authentication, ACLs and quotas, and the identity of its user.
 #[derive(Clone)]
 pub(crate) struct Viewer {
     pub(crate) broker: Arc<Broker>,

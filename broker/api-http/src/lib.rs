@@ -148,8 +148,8 @@ fn router(broker: &Arc<Broker>) -> Router {
     router.method_not_allowed_fallback(json::no_such_method).fallback(json::no_such_path)
 }
 
-/// A builder for the HTTP router. It wraps every route in the admission checks (authentication, ACLs and quotas), so no
-/// route can bypass them.
+/// A builder for the HTTP router. It wraps every route in the checks for authentication, ACLs and quotas, so no route
+/// can bypass them.
 struct Routes {
     broker: Arc<Broker>,
     router: Router<Arc<Broker>>,
@@ -181,8 +181,8 @@ impl Audience {
 }
 
 impl Routes {
-    /// Adds a route for `methods` of `path`. The route's API name, request category and required permission are passed
-    /// to the admission checks.
+    /// Adds a route for `methods` of `path`, with the API name, request category and required permission that
+    /// authentication, ACLs and quotas need.
     fn serve(
         mut self,
         path: &str,

@@ -30,8 +30,8 @@ pub(crate) struct Call {
     /// The partitions whose last batch on this connection failed with a transient error. Each such failure leaves a gap
     /// in the producer's sequence numbers.
     pub(crate) gaps: Arc<Mutex<SequenceGaps>>,
-    /// The memory that a produce request has reserved from the broker's budgets. It is held until the request's last
-    /// batch completes.
+    /// The memory that a produce request has reserved within the broker-wide limits on in-flight data. It is held until
+    /// the request's last batch completes.
     pub(crate) permits: Option<Permits>,
 }
 

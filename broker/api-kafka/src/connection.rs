@@ -112,8 +112,8 @@ struct ConnectionReader {
     /// The client id of the last request. It rarely changes, so it is reused.
     client_id: Arc<str>,
     session: SaslSession,
-    /// The quotas for which this connection has already been paused at its start. The pause serves any throttle time
-    /// that the client still owed from earlier connections.
+    /// The kinds of quota for which this connection has already waited out the throttle time that its client still owed
+    /// from earlier connections.
     settled: Vec<QuotaKind>,
     reader: ReadHalf<SecuredConnection>,
     received: BytesMut,
@@ -348,8 +348,8 @@ impl ConnectionReader {
         Ok(())
     }
 
-    /// Runs the admission checks for a request, and checks the permission that the request as a whole requires. Also
-    /// charges a produce request to the client's quota.
+    /// Applies quotas to a request, and checks the permission that the request as a whole requires. A produce request's
+    /// bytes are also charged to the client's quota.
     fn admit(&mut self, call: &mut Call, body: &Body, frame_bytes: usize) -> Result<Admitted, Denied> {
         let broker = &self.listener.broker;
         let admitted = broker.admission.admit(&mut call.context, call.arrived)?;

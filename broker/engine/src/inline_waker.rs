@@ -40,7 +40,7 @@ pub async fn poll_inline<F: Future<Output: Send> + Send + 'static>(future: F) ->
 
 struct InlineWaker<F: Future> {
     stage: Mutex<Stage<F>>,
-    /// The waker of the task that awaits the future.
+    /// The waker of the task that awaits a future which other threads may poll directly.
     task: Mutex<Waker>,
     runtime: Handle,
 }

@@ -69,7 +69,7 @@ pub struct EngineOptions {
     pub promised: Vec<u64>,
     /// Whether to accept Raft state files that were copied from another data directory.
     pub copies: CopyPolicy,
-    /// Set if the wall clock jumped since a broker last ran on this directory.
+    /// Set if the wall clock may be wrong, because it has jumped since a broker last ran on this data directory.
     pub clock_doubt: Option<ClockDoubt>,
     /// The total number of records that the shards have fsynced to their files of Raft terms and votes. A decrease
     /// reveals that the data directory was rolled back.

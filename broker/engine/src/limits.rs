@@ -4,15 +4,16 @@ pub(crate) use raftline_common::limits::{LAP_AGE, REGISTRATION_WAIT};
 pub use raftline_machines::limits::CLOCK_JUMP_MS;
 use std::time::Duration;
 
-/// The number of slots in the ring buffer of a shard's inbox. Must be a power of two, and at least 64.
+/// The number of slots in the ring buffer of a shard's inbox, its queue of incoming events. Must be a power of two, and
+/// at least 64.
 pub const INBOX_SLOTS: usize = 4096;
 
 /// The maximum number of events in a shard's inbox. It is below the ring buffer's size, so that a sender never finds
 /// the ring full.
 pub const INBOX_QUEUED_MAX: usize = INBOX_SLOTS - 64;
 
-/// The maximum number of events in a shard's inbox at which client requests are still accepted. The rest stays
-/// available for peers' messages.
+/// A shard's event queue rejects client requests once it holds this many events. The remaining space stays available
+/// for messages from other brokers.
 pub const INBOX_QUEUED_BY_CLIENTS_MAX: usize = INBOX_QUEUED_MAX * 3 / 4;
 
 /// Producers must wait once a shard's inbox holds this many batches and peer messages. Without this limit a backlog
@@ -34,12 +35,12 @@ pub const TURN_EVENTS_MAX: usize = 128;
 /// lost wake-up.
 pub const PARK_MAX: Duration = Duration::from_secs(1);
 
-/// The longest sleep of a shard's standby thread. A shard has two threads, and the standby runs the timers if the other
-/// thread is blocked in an fsync. Timers therefore fire at most this late.
+/// The longest sleep of a shard's second thread. Each shard has two threads, so that one can run the shard's timers
+/// while the other is blocked in an fsync. Timers therefore fire at most this late.
 pub const STANDBY_MAX: Duration = Duration::from_millis(20);
 
-/// A shard counts as idle once its threads have gone to sleep this many times with no fsync in between. They may then
-/// sleep longer than `STANDBY_MAX`.
+/// A shard counts as idle once its two threads have gone to sleep this many times with no fsync in between. Neither
+/// thread is then likely to block in an fsync, so both may sleep longer than `STANDBY_MAX`.
 pub const STANDBY_SLEEPS: u32 = 16;
 
 /// A shard thread writes Kafka produce responses to their sockets itself if one iteration of its event loop yields at
@@ -115,8 +116,8 @@ pub const WINDOW_BYTES_MAX: u64 = (PRODUCE_KIBIBYTES_MAX as u64) << 10;
 /// a disk counts as hung.
 pub const ROUND_TARGET: Duration = Duration::from_millis(100);
 
-/// The shorter target duration of a batch of fsyncs. It replaces `ROUND_TARGET` while a connection with few bytes in
-/// flight is producing, to keep that producer's latency low.
+/// The target duration of a batch of fsyncs while any producer connection has only a few bytes in flight. It is shorter
+/// than `ROUND_TARGET`, to keep that producer's latency low.
 pub const ROUND_TARGET_LIGHT: Duration = Duration::from_millis(4);
 
 /// The number of bytes from which a batch of fsyncs counts as large. Only a large batch gets faster when the broker
@@ -142,18 +143,18 @@ pub const READ_THREADS: usize = 4;
 /// The bytes that the background checksum scan normally reads in each `SCRUB_INTERVAL`: 2.5 MiB per second.
 pub const SCRUB_STEP_BYTES: u64 = 256 << 10;
 
-/// The bytes that the background checksum scan reads in each `SCRUB_INTERVAL` at its fast rate: 40 MiB per second. That
-/// rate applies to the whole first scan, and to the first `SCRUB_FAST_BYTES` of each later scan.
+/// The bytes that the background checksum scan reads in each `SCRUB_INTERVAL` before it slows down: 40 MiB per second.
+/// The first scan after startup never slows down, and each later scan does so after `SCRUB_FAST_BYTES`.
 pub const SCRUB_FAST_STEP_BYTES: u64 = 4 << 20;
 
-/// The bytes that each checksum scan after the first reads at the fast rate before it slows down. The value covers 1
-/// GiB of records with their headers.
+/// The bytes that a background checksum scan reads at 40 MiB per second before it slows down to 2.5 MiB per second. The
+/// first scan after startup never slows down. The value covers 1 GiB of records with their headers.
 pub const SCRUB_FAST_BYTES: u64 = 1152 << 20;
 
-/// The maximum files that the scrubber opens in each interval.
+/// The maximum files that the background checksum scan opens in each `SCRUB_INTERVAL`.
 pub const SCRUB_STEP_FILES: usize = 16;
 
-/// The time between two steps of the scrubber.
+/// The time between two reads of the background checksum scan.
 pub const SCRUB_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How often a broker checks that its log files still exist.
@@ -164,10 +165,10 @@ pub const LISTING_INTERVAL: Duration = Duration::from_secs(5);
 pub const LISTING_PAUSE_PER_LOG: Duration = Duration::from_millis(10);
 
 /// The minimum time between the starts of two checksum scans of all logs. After a long scan, the pause is four times
-/// the time that the scan spent reading at its slow rate.
+/// the time that the scan spent reading less than `SCRUB_FAST_STEP_BYTES` per step.
 pub const SCRUB_PERIOD_MIN: Duration = Duration::from_secs(40);
 
-/// The longest pause between scrub passes.
+/// The longest pause between two background checksum scans of all logs.
 pub const SCRUB_PAUSE_MAX: Duration = Duration::from_secs(600);
 
 /// How long the response to a metadata change waits for all reachable brokers to apply it. This is longer than it takes

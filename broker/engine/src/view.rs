@@ -94,7 +94,7 @@ pub struct Alarms {
     /// The number of alarms of each kind.
     pub kinds: BTreeMap<&'static str, u64>,
     /// The last Raft group whose log had a corrupt end that was fetched again from the leader. Such a repair needs no
-    /// operator, so `kinds` counts it but `count` does not.
+    /// operator, so it is counted in `kinds` but not in the total number of alarms.
     pub repaired_tail: Option<GroupId>,
 }
 
@@ -167,7 +167,8 @@ impl NodeView {
         self.changes.subscribe()
     }
 
-    /// Returns a group's known leader, or `None` if no information has arrived since startup.
+    /// Returns the leader of a Raft group as far as this broker knows, or `None` if no information has arrived since
+    /// startup.
     #[must_use]
     pub fn leader(&self, group: GroupId) -> Option<GroupLeader> {
         self.leaderships.read().leader(group)

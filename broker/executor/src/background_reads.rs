@@ -4,7 +4,7 @@
 //!
 //! Each read goes to a reader thread once and returns with its data, so it finishes even if the page cache evicts the
 //! data at once. If the reader thread fails, the read is repeated on the shard's own thread. Only the failure of that
-//! second read may close the replica.
+//! second read may take the replica offline.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;
@@ -24,8 +24,8 @@ use crate::payload::{OutReply, Payload};
 /// A background read of a group's log, and its recipient.
 #[derive(PartialEq)]
 pub(crate) enum BackgroundRead {
-    /// A read of entries to send to a follower. Raft requests no more entries for that follower until this read has
-    /// finished.
+    /// A leader's read of entries to send to a follower. Raft requests no more entries for that follower until this
+    /// read has finished.
     Replicate(Replicate),
     Range {
         to: NodeId,

@@ -30,9 +30,9 @@ struct Running<D: Disk> {
     group: GroupId,
     rule: types::CompactionRule,
     cancel: Arc<AtomicBool>,
-    /// The output of the finished job, which the log installs one segment at a time.
+    /// The segment files that a finished compaction job wrote. They replace the log's original segments one at a time.
     output: Option<Compacted<D>>,
-    /// True while one of the new segments is being renamed into place.
+    /// True while a compacted segment file is being renamed to replace the original segments.
     placing: bool,
     /// A deletion of old segments that is postponed until a compacted segment file has replaced the originals.
     trim: Option<Trim>,
@@ -62,12 +62,12 @@ impl<D: Disk> Compactions<D> {
         }
     }
 
-    /// Returns true if a compacted segment waits to be renamed into place.
+    /// Returns true if a compacted segment file waits to be renamed over the original segments that it replaces.
     pub(crate) fn has_placement(&self) -> bool {
         self.placement.is_some()
     }
 
-    /// Takes the compacted segment that waits to be renamed into place.
+    /// Takes the compacted segment file that waits to be renamed over the original segments that it replaces.
     pub(crate) fn take_placement(&mut self) -> Option<(GroupId, SegmentInstall<D>)> {
         let group = self.running.as_ref()?.group;
         Some((group, self.placement.take()?))
@@ -194,7 +194,7 @@ impl<D: Disk> Executor<D> {
         }
     }
 
-    /// Starts installing the next compacted segment, or finishes the compaction.
+    /// Starts replacing original segments with the next compacted file, or finishes the compaction if no file is left.
     fn place_next(
         &mut self,
         group: GroupId,
@@ -235,7 +235,7 @@ impl<D: Disk> Executor<D> {
         }
     }
 
-    /// Handles the result of renaming a compacted segment into place.
+    /// Handles the result of renaming a compacted segment file over the original segments that it replaces.
     pub(crate) fn placed(
         &mut self,
         placed: Placed<D>,

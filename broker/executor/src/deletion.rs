@@ -13,7 +13,8 @@ use crate::payload::Payload;
 /// The replicas that are being deleted from this broker, grouped by how far their deletion has progressed.
 #[derive(Default)]
 pub(crate) struct Deletions {
-    /// The Raft groups whose saved term and vote have not been removed from the state file yet.
+    /// The Raft groups whose replica is being deleted, but whose saved term and vote have not been removed from disk
+    /// yet.
     unrecorded: Vec<GroupId>,
     /// The Raft groups whose removal is written to the file of terms and votes, and becomes durable when the running
     /// fsync completes.
@@ -30,7 +31,7 @@ pub(crate) struct Deletions {
 struct DeletionProgress {
     /// True once the replica's directory has been renamed for background removal.
     is_renamed: bool,
-    /// The number of background jobs that are still running for the group.
+    /// The number of background jobs that are still running for the replica that is being deleted.
     jobs: usize,
     /// The log configuration of a new replica of the same Raft group, if one must be created as soon as this deletion
     /// finishes.

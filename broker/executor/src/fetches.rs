@@ -50,8 +50,8 @@ pub(crate) struct PendingFetches {
     /// Fetches that must stop waiting for more data, because their clients asked for an immediate response in this
     /// iteration of the event loop.
     completed: BTreeSet<RequestId>,
-    /// The running fetches that started before this replica's latest election as leader, so that their high watermark
-    /// may be stale.
+    /// The fetches on reader threads that started before this replica's latest election as leader. The high watermark
+    /// that they would return may be stale.
     outdated: BTreeSet<RequestId>,
 }
 
@@ -64,8 +64,8 @@ impl PendingFetches {
         self.reads.len() - self.queued.len() < limits::BACKGROUND_READS_MAX
     }
 
-    /// Marks the group's running fetches as outdated when this replica is elected. A leader must not return a high
-    /// watermark from before its election (KIP-207), as it would here:
+    /// Marks the partition's fetches on reader threads as outdated when this replica is elected. A leader must not
+    /// return a high watermark from before its election (KIP-207), as it would here:
     /// 1. A read starts with high watermark 574, and waits for the disk.
     /// 2. Another leader commits up to 576.
     /// 3. This replica is elected again, and the read returns.
@@ -92,7 +92,8 @@ impl PendingFetches {
 }
 
 impl<D: Disk> Executor<D> {
-    /// Answers a fetch, now or after a background read, or reports to the shard that there is too little data.
+    /// Reads the records for a consumer's fetch and answers it, now or on a reader thread. If fewer than the fetch's
+    /// minimum bytes are available, tells the shard instead, which makes the fetch wait.
     pub(crate) fn read(
         &mut self,
         read: &LogRead,
@@ -231,8 +232,8 @@ fn fetch_error(error: &ReadError, asked: Offset, high_watermark: Offset) -> Fetc
     }
 }
 
-/// Returns true if the read reached `up_to`. If not, it stopped because the next batch exceeded the byte limit, so
-/// waiting for more data is useless.
+/// Returns true if a consumer's read reached the offset `up_to`. If not, it stopped because the next batch exceeded the
+/// byte limit, so waiting for more records is useless.
 fn reaches(read: &BatchesRead, up_to: Offset) -> bool {
     let Some(last) = read.batches.last() else { return true };
     BatchHeader::decode(last).is_ok_and(|header| header.next_offset() >= up_to)

@@ -28,7 +28,7 @@ pub struct FileWork<D: Disk> {
     journal: Option<JournalJob<D>>,
     repair: Option<RepairJob<D>>,
     staging: Vec<StagingJob<D>>,
-    /// A compacted segment to rename into place.
+    /// A compacted segment file to rename over the original segments that it replaces.
     placement: Option<(GroupId, SegmentInstall<D>)>,
     groups_dir: PathBuf,
     /// For each deleted group: its directory, and the new name that marks the directory for removal.
@@ -152,7 +152,8 @@ impl FileQueue {
 }
 
 impl<D: Disk> Executor<D> {
-    /// Sets the smallest segment size that gets a footer, for simulations with tiny segments.
+    /// Sets the smallest segment size that gets a footer (a stored index that lets startup skip scanning the segment),
+    /// for simulations with tiny segments.
     #[must_use]
     pub fn with_footers_from(mut self, bytes: u64) -> Self {
         self.file_queue.footer_from_bytes = bytes;

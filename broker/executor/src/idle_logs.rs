@@ -20,11 +20,11 @@ pub(crate) struct IdleTracker {
     /// The length of `active` at which the logs may have reached their limit of open files, so that the files must be
     /// counted again.
     active_max: usize,
-    /// Logs used since the last check, each listed once.
+    /// The logs that were read or written since the last periodic check for idle logs, each listed once.
     active: Vec<GroupId>,
-    /// Logs used in the interval before the last check.
+    /// The logs that were read or written in the interval before the last periodic check for idle logs.
     previously_active: Vec<GroupId>,
-    /// The time of the last check, or `None` while no file is open.
+    /// The time of the last check for idle logs whose files can be closed, or `None` while no file is open.
     checked_at: Option<Monotonic>,
     /// True if too many files are open, but some logs could not be closed because they still had writes to fsync.
     is_crowded: bool,
@@ -53,7 +53,7 @@ impl IdleTracker {
         }
     }
 
-    /// Returns the time of the next check.
+    /// Returns the time of the next check for idle logs whose files can be closed.
     pub(crate) fn deadline(&self) -> Option<Monotonic> {
         self.checked_at.map(|looked| looked + limits::IDLE_LOG_INTERVAL)
     }
@@ -143,7 +143,8 @@ impl<D: Disk> OpenLogs<D> {
         self.idle.checked_at = (!self.idle.previously_active.is_empty()).then_some(now);
     }
 
-    /// Closes the files of the logs that were not used since the last check, and starts a new interval.
+    /// Closes the files of the logs that were not read or written since the last check for idle logs, and starts a new
+    /// interval.
     fn close_unused(&mut self) {
         let mut busy = Vec::new();
         for group in std::mem::take(&mut self.idle.previously_active) {

@@ -47,8 +47,9 @@ impl<D: Disk> Executor<D> {
         self
     }
 
-    /// Fsyncs the segment files that the journal covers and empties the journal, on the calling thread. A stopped
-    /// broker's segments are then complete without the journal.
+    /// Fsyncs every segment file whose latest entries are durable only in the shard's write-ahead journal, and then
+    /// empties the journal. Runs on the calling thread. A stopped broker's segments are then complete without the
+    /// journal.
     pub(crate) fn empty_journal(&mut self) -> io::Result<()> {
         self.journal.end_lap();
         while let Some(job) = self.journal.next_checkpoint() {

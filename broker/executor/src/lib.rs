@@ -180,7 +180,8 @@ impl<D: Disk> Executor<D> {
         Self { state: self.state.rewritten_from(records), ..self }
     }
 
-    /// Performs `effects` in order, and appends their immediate results to `answers`.
+    /// Performs the writes, reads and sends that the shard has requested in `effects`, in order. Appends their
+    /// immediate results to `answers`, as events for the shard.
     pub fn perform(
         &mut self,
         effects: &mut Vec<Effect<Payload>>,
@@ -234,7 +235,7 @@ impl<D: Disk> Executor<D> {
         self.logs.close_idle_files(now.monotonic);
     }
 
-    /// Handles the result of a preallocation.
+    /// Handles the result of a background job that preallocated disk space for a log.
     pub fn allocated(
         &mut self,
         group: GroupId,

@@ -14,7 +14,8 @@ pub const REPLAY_BYTES_MAX: u64 = 8 << 20;
 /// startup replays at most twice this size.
 pub const LAP_BYTES: u64 = 16 << 20;
 
-/// The longest delay before changes to a log's fsynced position and known commit index are written to the state file.
+/// The longest delay before a shard saves how far each log is fsynced and committed. It saves these values in its file
+/// of Raft terms and votes.
 pub const LAZY_FLUSH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The longest time that entries wait for disk space to be preallocated in their segment. After that, the write

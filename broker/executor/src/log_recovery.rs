@@ -28,7 +28,8 @@ pub(crate) struct Openings {
     /// The Raft groups whose log is being opened by a background job or waits for another attempt, each with its latest
     /// log configuration.
     being_opened: BTreeMap<GroupId, LogConfig>,
-    /// Groups whose logs are open but not fully replayed, with the next entry to replay.
+    /// The Raft groups whose stored entries are still being passed to the shard so that it can rebuild its state, each
+    /// with the next entry to pass.
     replaying: VecDeque<(GroupId, Index)>,
     /// The Raft groups whose log failed to open, for lack of file descriptors or with another I/O error. Opening is
     /// retried at `retry_at`.
@@ -48,7 +49,7 @@ impl Openings {
         self.being_opened.len() + self.replaying.len() + self.retries.len()
     }
 
-    /// Returns the time of the next retry.
+    /// Returns when to try again to open the logs that failed to open.
     pub(crate) const fn deadline(&self) -> Option<Monotonic> {
         self.retry_at
     }
@@ -112,8 +113,8 @@ impl<D: Disk> Executor<D> {
         }
     }
 
-    /// Handles the result of an [`OpenJob`]. The log's entries are then replayed over one or more iterations of the
-    /// event loop.
+    /// Handles the result of an [`OpenJob`]. The log's stored entries are then passed to the shard, which rebuilds its
+    /// state from them, over one or more iterations of the event loop.
     pub fn log_opened(
         &mut self,
         opened: OpenedLog<D>,
@@ -335,8 +336,8 @@ fn may_be_stray_file(error: &OpenError) -> bool {
         || matches!(error, OpenError::Io { source, .. } if source.kind() == std::io::ErrorKind::IsADirectory)
 }
 
-/// A job that opens a log. It reads the footers and the last segments, or creates the first file, so it should run on
-/// another thread.
+/// A job that opens a log. It reads the stored indexes of sealed segments and scans the last segments, or creates the
+/// first file, so it should run on another thread.
 pub struct OpenJob<D: Disk> {
     disk: D,
     dir: PathBuf,
@@ -374,8 +375,8 @@ impl<D: Disk> OpenJob<D> {
     }
 }
 
-/// The maximum number of corrupt parts that one log may discard at startup because a snapshot makes them redundant. A
-/// log consists of two snapshots and the three ranges of entries around them.
+/// The maximum number of corrupt parts that startup may discard from a log with snapshots, because other parts hold the
+/// same state. Such a log has five parts: two snapshots, and the ranges of entries before, between and after them.
 const MENDED_MAX: usize = 4;
 
 /// The result of an [`OpenJob`], to pass to [`Executor::log_opened`].
@@ -409,7 +410,7 @@ impl ReplayBudget {
     }
 }
 
-/// The reason why a replay stopped.
+/// The reason why a starting replica could not read its log's stored entries.
 enum ReplayError {
     /// A file cannot be opened at the moment.
     Short(ReadError),
@@ -417,7 +418,8 @@ enum ReplayError {
     Broken(FailureCause, String),
 }
 
-/// Reads a log's entries from index `from` until the budget is spent.
+/// Reads a starting replica's entries from index `from`, up to the limit on entries and bytes for this iteration of the
+/// event loop.
 fn replay_chunk<D: Disk>(
     log: &Log<D>,
     from: Index,

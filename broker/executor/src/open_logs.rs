@@ -29,7 +29,8 @@ pub(crate) struct OpenLogs<D: Disk> {
     refused: Vec<GroupId>,
     /// Groups with writes for which no fsync has been started yet.
     pub(crate) dirty: BTreeSet<GroupId>,
-    /// Groups whose logs were truncated and need disk space for a new segment.
+    /// The Raft groups whose log was truncated, and that still need disk space for the new segment file that every
+    /// truncation starts.
     pub(crate) needing_segment: BTreeSet<GroupId>,
     pub(crate) idle: IdleTracker,
     pub(crate) bytes_appended: u64,
@@ -51,7 +52,7 @@ pub(crate) struct OpenLog<D: Disk> {
     /// True while a background job preallocates disk space for future appends, and no entries are waiting for that
     /// space.
     pub(crate) allocating: bool,
-    /// The number of running preallocations of any kind.
+    /// The number of background jobs that are preallocating disk space for this log.
     pub(crate) allocations: usize,
     /// True if the log was read or written since the last check for idle logs.
     pub(crate) is_active: bool,
@@ -155,7 +156,8 @@ impl<D: Disk> OpenLogs<D> {
         self.stage(header.group);
     }
 
-    /// Buffers a leader's entries byte for byte. Returns true if any were buffered.
+    /// Buffers, on a follower, the entries that it received from its leader, byte for byte. Returns true if any were
+    /// buffered.
     pub(crate) fn accept(
         &mut self,
         group: GroupId,
@@ -240,7 +242,8 @@ impl<D: Disk> OpenLogs<D> {
         }
     }
 
-    /// Retries creating the segments that truncated logs need in order to continue.
+    /// Retries creating segment files for truncated logs. Every truncation starts a new segment, which may have failed
+    /// for lack of disk space or file descriptors.
     pub(crate) fn create_needed_segments(&mut self) {
         for group in std::mem::take(&mut self.needing_segment) {
             let Some(open) = self.touch(group) else { continue };

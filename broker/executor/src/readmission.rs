@@ -32,11 +32,13 @@ pub(crate) const RECORDED_STEP: u64 = 1 << 40;
 pub struct Survey {
     /// The reported terms, by group and broker.
     terms: BTreeMap<GroupId, BTreeMap<NodeId, Term>>,
-    /// For each reported replica whose Raft group has exactly two voters, the other voter.
+    /// For each replica that another broker has described, and whose Raft group has exactly two voters: the other
+    /// voter.
     partners: BTreeMap<(GroupId, NodeId), NodeId>,
     voteless: BTreeSet<(GroupId, NodeId)>,
     ends: BTreeMap<(GroupId, NodeId), EntryId>,
-    /// The membership that each reporting leader uses, keyed by Raft group and that leader's term.
+    /// The Raft membership that each leader among the other brokers has reported, keyed by Raft group and that leader's
+    /// term.
     led: BTreeMap<(GroupId, Term), Membership>,
 }
 
@@ -47,7 +49,7 @@ pub struct ReplicaTerms {
     pub terms: Vec<(GroupId, Term)>,
     /// The Raft groups in which the reporting broker is one of only two voters, each with the other voter.
     pub partners: Vec<(GroupId, NodeId)>,
-    /// The groups in which the reporting broker has lost its saved term and vote too.
+    /// The Raft groups in which the broker that answers has lost its saved term and vote, like the broker that asks.
     pub voteless: Vec<GroupId>,
     /// The last entry of each open log.
     pub ends: Vec<(GroupId, EntryId)>,
@@ -59,14 +61,15 @@ pub struct ReplicaTerms {
 }
 
 impl ReplicaTerms {
-    /// Returns the groups in which the broker can vote.
+    /// Returns the Raft groups in which the broker that sent these terms can vote.
     #[must_use]
     pub fn voting(&self) -> BTreeSet<GroupId> {
         let abstaining: BTreeSet<&GroupId> = self.abstaining.iter().collect();
         self.terms.iter().map(|(group, _)| *group).filter(|group| !abstaining.contains(group)).collect()
     }
 
-    /// Adds the state of one replica to the answer of the reporting broker, `own`.
+    /// Adds one replica's term and log end to the answer that broker `own` sends to a peer that has lost its saved
+    /// terms and votes.
     pub fn add(&mut self, own: NodeId, group: GroupId, replica: &ReplicaDescription) {
         if replica.failure.as_deref() == Some(VOTES_LOST) {
             return self.voteless.push(group);
@@ -140,7 +143,8 @@ impl Survey {
         self.led.get(&(group, term)).is_some_and(|voters| voters.is_majority(follows))
     }
 
-    /// Returns true if all other replicas of the partition have reported their terms.
+    /// Returns true if the broker `own`, which lost its saved terms and votes, has learned the Raft terms of all other
+    /// replicas of the partition.
     #[must_use]
     pub fn covers(&self, partition: &PartitionRecord, own: NodeId) -> bool {
         self.silent(partition, own).next().is_none()
@@ -178,13 +182,14 @@ impl Survey {
 #[derive(Clone, Debug)]
 pub struct Readmitted {
     pub groups: BTreeMap<GroupId, GroupState>,
-    /// The index of the metadata from which the list of `groups` was taken.
+    /// The index of the metadata version that says which Raft groups this shard has replicas of, and so which ones
+    /// `groups` lists.
     pub followed: Index,
 }
 
 impl Readmitted {
-    /// Returns an empty result, with which a shard starts no replica. It is used until other brokers have reported
-    /// their Raft terms. Not valid for shard 0, which must run the metadata group.
+    /// Returns a rebuilt Raft state without any replicas. A broker that lost its saved terms and votes starts with it,
+    /// until other brokers have reported their terms. Not valid for shard 0, which must run the metadata group.
     #[must_use]
     pub const fn nothing() -> Self {
         Self { groups: BTreeMap::new(), followed: GROUPS_UNKNOWN }
@@ -242,7 +247,8 @@ impl Unknown {
         Ok(Self::after(&Readmitted { groups, followed }))
     }
 
-    /// Returns the information that the given rebuilt states still lack, or `None` if they are complete.
+    /// Returns the lost Raft state (the list of groups, or their terms) that is still unknown after this attempt to
+    /// rebuild it, or `None` if nothing is.
     #[must_use]
     pub fn after(Readmitted { groups, followed }: &Readmitted) -> Option<Self> {
         if *followed == GROUPS_UNKNOWN {
@@ -260,7 +266,8 @@ impl Unknown {
 pub struct Readmission<'a> {
     pub node: NodeId,
     pub shards: u32,
-    /// A version of the cluster metadata that a majority has confirmed since this broker stopped.
+    /// A version of the cluster metadata that a majority has confirmed after this broker lost its saved terms and votes
+    /// and stopped.
     pub image: &'a MetadataImage,
     pub survey: &'a Survey,
 }
@@ -364,10 +371,10 @@ pub fn floors_of(disk: &impl Disk, data_dir: &Path, shard: u32) -> BTreeMap<Grou
     StateFile::floors(disk, &data_dir.join(format!("shard-{shard}")))
 }
 
-/// Returns the logs that have lost data, because they end before the fsynced position that the state file records for
-/// them. This check is for the case that the `floors` file, which has the latest fsynced positions, is lost. Positions
-/// of other logs are not returned: they may be too low, so that corruption above them would be mistaken for an
-/// incomplete write.
+/// Returns the logs that have lost data, because they end before the fsynced position saved in the shard's file of Raft
+/// state. That saved position lags; the latest one is in a separate `floors` file, and this check is for the case that
+/// that file is lost. Positions of other logs are not returned: they may be too low, so that corruption above them
+/// would be mistaken for an incomplete write.
 fn missed_floors(disk: &impl Disk, data_dir: &Path, shard: u32) -> Vec<(GroupId, Position)> {
     let told = floors_of(disk, data_dir, shard);
     let states =

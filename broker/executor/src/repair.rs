@@ -23,7 +23,7 @@ pub(crate) struct Repairs<D: Disk> {
 
 /// A log that is out of use because it lost data, or because segment files copied from the leader are replacing it.
 pub(crate) struct DamagedLog<D: Disk> {
-    /// The number of the log's preallocations that are still running.
+    /// The number of background jobs that are still preallocating disk space for the damaged log.
     allocations: usize,
     /// The file in which a read failed.
     pub(crate) suspect: Option<PathBuf>,
@@ -53,8 +53,8 @@ pub(crate) struct RepairJobDone<D: Disk> {
 
 enum RepairResult {
     Own(RepairOutcome),
-    /// The result of installing copied segments: the position up to which the log is now fsynced, and its commit index.
-    /// After an error, the log is unchanged.
+    /// The result of replacing a follower's log with segment files copied from the leader: the position up to which the
+    /// log is now fsynced, and its commit index. After an error, the log is unchanged.
     Installed(Result<(Position, Index), InstallError>),
     Salvaged {
         to: NodeId,
@@ -109,14 +109,15 @@ impl<D: Disk> Repairs<D> {
         Self { damaged: BTreeMap::new() }
     }
 
-    /// Notes that an allocation for the group has completed.
+    /// Notes that a background job has finished preallocating disk space for the group's damaged log.
     pub(crate) fn allocated(&mut self, group: GroupId) {
         if let Some(damaged) = self.damaged.get_mut(&group) {
             damaged.allocations = damaged.allocations.saturating_sub(1);
         }
     }
 
-    /// Abandons the repair of a deleted group, and returns the number of its allocations that are still in flight.
+    /// Abandons the repair of a deleted replica's log. Returns the number of background jobs that are still
+    /// preallocating disk space for that log.
     pub(crate) fn forget(&mut self, group: GroupId) -> usize {
         self.damaged.remove(&group).map_or(0, |damaged| damaged.allocations)
     }

@@ -112,7 +112,8 @@ impl<D: Disk> Executor<D> {
         }
     }
 
-    /// Sends the entries that a reader thread has `found`, or reads them from the log if it found none.
+    /// Sends a follower the entries that a background read on the leader has `found`. If that read found none, reads
+    /// them from the log on this thread.
     pub(crate) fn replicate_late(
         &mut self,
         replicate: Replicate,
@@ -158,9 +159,9 @@ impl<D: Disk> Executor<D> {
         }
     }
 
-    /// Writes the group's buffered entries to the log, and then sends a Raft message that carries no entries. The write
-    /// must come first: a follower's reply may report those entries as received, and the leader may then acknowledge
-    /// them to the producer.
+    /// Sends a Raft message that carries no entries. If this replica is a follower and the message acknowledges
+    /// entries, they are first written to the log, because the leader may then acknowledge them to the producer. If
+    /// that write fails, the message is dropped.
     pub(crate) fn send_message(
         &mut self,
         group: GroupId,
@@ -234,7 +235,8 @@ impl<D: Disk> Executor<D> {
         }
     }
 
-    /// Answers an offset query with the result that a reader thread has `found`, or searches the log if it found none.
+    /// Answers a client's offset query with the result that a background search of the log has `found`. If that search
+    /// found nothing, searches the log on this thread.
     pub(crate) fn find_offset(
         &mut self,
         group: GroupId,
@@ -327,8 +329,8 @@ fn send<D: Disk>(
     }
 }
 
-/// Replaces each record batch in the verified `entries` with a placeholder entry without records, for a witness
-/// replica.
+/// Replaces each record batch in the verified `entries` with a placeholder entry. The leader sends the result to a
+/// witness, a replica that votes but stores no records.
 fn without_records(mut entries: &[u8]) -> Bytes {
     let mut kept = Vec::new();
     while let Ok(header) = EntryHeader::decode(entries)

@@ -26,7 +26,7 @@ pub struct Resharding<'a, D> {
     pub copies: CopyPolicy,
 }
 
-/// The combined state of the old shards.
+/// The combined Raft state of all shards, as read before the number of shards changes.
 #[derive(Default)]
 struct OldShards {
     state: StateReplacement,
@@ -107,8 +107,8 @@ impl<D: Disk> Resharding<'_, D> {
         Ok(OldShards { state, is_torn })
     }
 
-    /// Durably writes each new shard's file of Raft terms and votes. Returns the files' generation numbers, which are
-    /// higher than those of all old files.
+    /// Durably writes each new shard's file of Raft terms and votes. Returns each file's generation, a counter of how
+    /// often it was opened. The new generations are higher than those of all old files.
     fn stage(&self, OldShards { state, is_torn }: &OldShards, shards: u32) -> Result<Vec<u64>, StateError> {
         let stage_one = |shard| {
             let dir = staged_dir(self.data_dir, shard, shards);

@@ -36,7 +36,8 @@ pub struct Restore {
     pub nodes: BTreeMap<NodeId, u32>,
     /// The partitions, sorted by topic and index.
     pub partitions: Vec<RestoredPartition>,
-    /// Whether the best copy of the metadata log is truncated, so that topics, configs or schemas may be missing.
+    /// Whether even the most complete backup of the metadata log lacks its end, so that topics, configs or schemas may
+    /// be missing.
     pub is_metadata_truncated: bool,
     /// The nodes whose backup of the metadata log is corrupt, as [`BestLog::corrupt_copies`] lists them for a
     /// partition.
@@ -50,7 +51,8 @@ pub struct RestoredPartition {
     pub name: String,
     /// The partition's placement in the new cluster.
     pub record: PartitionRecord,
-    /// The log to restore. `None` if no directory has a readable one; the partition then starts empty.
+    /// The most complete backup of the partition's log. `None` if no backup has a readable one; the partition then
+    /// starts empty.
     pub source: Option<BestLog>,
 }
 
@@ -387,8 +389,8 @@ fn read_image<D: Disk>(log: &Log<D>) -> Option<MetadataImage> {
     Some(image)
 }
 
-/// Returns the metadata that the new cluster inherits, except for topics. Every field is listed, so that a new field
-/// cannot be lost unnoticed.
+/// Returns the old cluster's metadata that a cluster restored from its backups keeps, except for topics. Every field is
+/// listed, so that a new field cannot be lost unnoticed.
 fn inherited(old: &MetadataImage, cluster: (ClusterId, String)) -> MetadataImage {
     let new = MetadataImage::default();
     MetadataImage {

@@ -181,7 +181,8 @@ pub fn is_staged(disk: &impl Disk, data_dir: &Path, shard: u32, shards: u32) -> 
     list(disk, &staged_dir(data_dir, shard, shards)).map(|names| !names.is_empty())
 }
 
-/// Returns the number of shards according to the identity file, from which `promised` has one element per shard.
+/// Returns the number of shards that the data directory's identity file records. `promised` comes from that file, and
+/// has one element per shard.
 #[must_use]
 pub fn count(promised: &[u64]) -> u32 {
     u32::try_from(promised.len()).unwrap_or(u32::MAX)

@@ -18,13 +18,16 @@ use crate::payload::Payload;
 /// The segment files that this shard's replicas are receiving from their leaders.
 pub(crate) struct Shipments<D: Disk> {
     pub(crate) jobs: Vec<StagingJob<D>>,
-    /// Logs with received segment files that are not installed yet.
+    /// The logs of followers that have received segment files from their leader, but have not added those files to the
+    /// log yet.
     pub(crate) staged: BTreeSet<GroupId>,
-    /// The smallest total size of sealed segments that this shard copies to a replica as files.
+    /// The smallest total size of sealed segments that a leader on this shard sends to an empty follower as whole
+    /// files, instead of entry by entry.
     bytes_min: u64,
 }
 
-/// A job that stores a received chunk of a segment file, or discards the received files. It runs on another thread.
+/// A follower's job that stores a chunk of a segment file from its leader, or discards the files received so far. It
+/// runs on another thread.
 pub(crate) struct StagingJob<D: Disk> {
     group: GroupId,
     staging: Staging<D>,
@@ -32,7 +35,7 @@ pub(crate) struct StagingJob<D: Disk> {
     chunk: Option<(NodeId, SegmentChunk, Bytes)>,
 }
 
-/// The result of storing a chunk.
+/// The result of storing, on a follower, a chunk of a segment file that its leader is copying to it.
 pub(crate) struct StagingJobDone {
     group: GroupId,
     from: NodeId,

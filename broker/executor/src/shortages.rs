@@ -30,7 +30,7 @@ pub struct MissingResources {
 }
 
 impl<D: Disk> Shortages<D> {
-    /// Reserves the spare descriptor by opening `spare_path`, which must exist.
+    /// Opens `spare_path`, which must exist, in order to reserve one file descriptor for log truncations.
     pub(crate) fn new(disk: &D, spare_path: PathBuf) -> Self {
         Self {
             missing: MissingResources::default(),
@@ -50,7 +50,7 @@ impl<D: Disk> Shortages<D> {
         self.spare = None;
     }
 
-    /// Reserves a spare descriptor again, if one is available.
+    /// Reserves one file descriptor for log truncations again, if one is available.
     pub(crate) fn take_spare_back(&mut self, disk: &D) {
         if self.spare.is_none() {
             self.spare = disk.open(&self.spare_path).ok();

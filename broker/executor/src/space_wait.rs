@@ -22,13 +22,13 @@ use crate::payload::Payload;
 #[derive(Default)]
 pub(crate) struct SpaceWait {
     queues: BTreeMap<GroupId, Queue>,
-    /// The total size of the entries in all queues.
+    /// The total size of the entries that wait for disk space to be preallocated, over all Raft groups.
     bytes: u64,
     /// For each group, the preallocated space that the events admitted in this iteration of the event loop will use.
     let_in: BTreeMap<GroupId, SpaceDemand>,
 }
 
-/// The waiting events of one group. Never empty.
+/// The events of one Raft group that wait for disk space to be preallocated for their entries. Never empty.
 struct Queue {
     events: VecDeque<WaitingEvent>,
     room: Preallocation,
@@ -40,7 +40,7 @@ struct WaitingEvent {
     since: Monotonic,
 }
 
-/// The state of the preallocation that a queue waits for.
+/// The state of the job that preallocates disk space for a Raft group's waiting entries.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Preallocation {
     /// No preallocation is running. The next iteration of the event loop checks again.
@@ -52,12 +52,13 @@ enum Preallocation {
 }
 
 impl SpaceWait {
-    /// Returns the number of groups with waiting events.
+    /// Returns the number of Raft groups whose entries wait for disk space to be preallocated.
     pub(crate) fn groups(&self) -> usize {
         self.queues.len()
     }
 
-    /// Returns when some waiting events must be examined even if no new event arrives.
+    /// Returns when the entries that wait for preallocated disk space must be examined again, even if no new event
+    /// arrives.
     pub(crate) fn deadline(&self) -> Option<Monotonic> {
         let due = |queue: &Queue| match queue.room {
             Preallocation::UnderWay if self.is_full() => Monotonic::ZERO,
@@ -67,8 +68,8 @@ impl SpaceWait {
         self.queues.values().map(due).min()
     }
 
-    /// Returns true if the waiting entries have reached their size limit. They need a limit of their own, because they
-    /// have left the shard's bounded inbox.
+    /// Returns true if the entries that wait for preallocated disk space have reached their size limit. They need a
+    /// limit of their own, because they no longer count against the limit of the shard's event queue.
     fn is_full(&self) -> bool {
         self.bytes >= limits::SPACE_WAIT_BYTES_MAX
     }
@@ -80,7 +81,8 @@ impl SpaceWait {
         }
     }
 
-    /// Admits one group's waiting events in order, until its preallocated space is used up.
+    /// Passes one Raft group's waiting events on to the shard in order, for as long as their entries fit into the log's
+    /// preallocated disk space.
     fn admit_some<D: Disk>(
         &mut self,
         now: Monotonic,

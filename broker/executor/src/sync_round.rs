@@ -96,7 +96,8 @@ enum SyncState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LazyState {
     Clean,
-    /// A value has changed in this iteration of the event loop, and the timer for saving it has not started yet.
+    /// A log's fsynced position or commit index has changed in this iteration of the event loop, and the timer for
+    /// saving it has not started yet.
     Changed,
     ChangedSince(Monotonic),
 }
@@ -141,7 +142,7 @@ impl SyncRounds {
         }
     }
 
-    /// Starts the timer for writing fsynced positions and commit indexes to the state file, if they have just changed.
+    /// Starts the timer for saving how far each log is fsynced and committed, if those values have just changed.
     pub(crate) fn end_turn(&mut self, now: Monotonic) {
         if self.lazy == LazyState::Changed {
             self.lazy = LazyState::ChangedSince(now);

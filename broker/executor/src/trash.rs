@@ -54,8 +54,8 @@ pub(crate) struct Garbage<D: Disk> {
 }
 
 impl<D: Disk> Garbage<D> {
-    /// Finds the files that earlier processes marked for deletion but did not remove. Only shard 0 removes them, as
-    /// soon as it starts running.
+    /// Finds the files that earlier processes marked for deletion but did not remove. Shard 0 removes them for all
+    /// shards, as soon as it starts running.
     ///
     /// # Errors
     /// Fails if the directory's fsync fails. No log may then be opened on this disk.

@@ -139,7 +139,7 @@ pub enum IdentityError {
     )]
     Overwritten {
         directory: PathBuf,
-        /// The condition of the file that detects a rollback of the directory: "a copy" or "missing".
+        /// The problem with the file that detects a rollback of the data directory: either "a copy" or "missing".
         what: &'static str,
     },
     /// Some of the directory's files were replaced in place by older versions.

@@ -73,8 +73,9 @@ pub(crate) struct IdentityRecord {
     /// copy.
     pub(crate) shards: Vec<u64>,
     /// The number of Raft state records that this directory had at its first startup since a peer last accepted its
-    /// handshake. Handshakes report this number instead of the current one, so that a rolled-back disk cannot hide the
-    /// rollback by writing more records. Reset to `None` when a peer accepts the handshake.
+    /// handshake. Peers detect a rolled-back disk by a record count that has decreased. Handshakes report this number
+    /// instead of the current one, so that new records cannot hide a rollback. Reset to `None` when a peer accepts the
+    /// handshake.
     pub(crate) alone_with: Option<u64>,
     /// Whether the file `recorded`, which detects a rollback of the directory, must exist.
     pub(crate) has_rollback_marker: bool,
@@ -172,7 +173,8 @@ pub fn first_release_peers(directory: &Path) -> Option<BTreeSet<NodeId>> {
     (facts.starts == 0).then(|| facts.peers.into_keys().collect())
 }
 
-/// Finds the one bit whose inversion makes the file valid. CRC-32 gives each single-bit error a different checksum, so there is at most one.
+/// Repairs a corrupt identity file by finding the one bit whose inversion makes its checksum match. CRC-32 gives each
+/// single-bit error a different checksum, so there is at most one.
 fn correct_one_bit(mut bytes: Vec<u8>) -> Option<(IdentityRecord, Option<FileId>)> {
     if bytes.len() > CORRECTED_BYTES_MAX {
         return None;

@@ -44,9 +44,9 @@ pub struct Identity {
     /// The most fsynced Raft state records that each peer has reported. A lower count later reveals a disk rollback.
     heard: Mutex<BTreeMap<NodeId, u64>>,
     recorded: Recorded,
-    /// The number of Raft state records that this directory had fsynced, according to the previous broker process.
+    /// How many Raft state records the previous broker process had fsynced here. Fewer at startup reveal a rollback.
     saved_count: u64,
-    /// The configured initial brokers. They become permanent once this node has joined the cluster.
+    /// The cluster's founding brokers, as configured. The list is permanent once this node has joined the cluster.
     members: OnceLock<BTreeSet<NodeId>>,
     /// The lock file; `None` once released. The mutex serialises writes of the identity file. The kernel releases the
     /// file lock with the descriptor, however the process ends.
@@ -245,7 +245,7 @@ impl Identity {
         Ok(file::read(directory)?.map(|found| found.facts.shards).unwrap_or_default())
     }
 
-    /// Reads a directory's incarnation without locking it. Returns `None` if there is no readable identity file.
+    /// Reads a data directory's random id without locking it. Returns `None` if there is no readable identity file.
     #[must_use]
     pub fn incarnation_of(directory: &Path) -> Option<Incarnation> {
         Some(file::read(directory).ok()??.facts.incarnation)
@@ -347,7 +347,7 @@ impl Identity {
         Ok(())
     }
 
-    /// Adopts the stored initial brokers, for a broker started with `--join`. Returns whether there are any.
+    /// Takes the founding brokers from the identity file, for a start with `--join`. Returns whether it lists any.
     pub fn recall_members(&self) -> bool {
         let known = self.facts.lock().members.clone();
         !known.is_empty() && *self.members.get_or_init(|| known.clone()) == known
@@ -506,7 +506,8 @@ impl Identity {
         *known = recorded.max(*known);
     }
 
-    /// Durably saves the record counts that peers have reported. Blocks on the disk if they changed.
+    /// Durably saves how many Raft state records each peer has reported, so that a rollback of a peer's disk can be
+    /// detected after a restart. Blocks on the disk if the counts changed.
     ///
     /// # Errors
     /// Fails if the identity file cannot be written. After a restart, this node may then miss a peer's rollback.

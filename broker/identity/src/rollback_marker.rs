@@ -27,8 +27,8 @@ pub(crate) enum RollbackMarker {
     Own(u64),
 }
 
-/// Reads the rollback marker that the previous process left. `is_certain` is true if that process is known to have used
-/// the marker's current format.
+/// Reads the file in which the previous process saved its count of Raft state records, to detect a rollback of the data
+/// directory. `is_certain` is true if that process is known to have used the file's current format.
 pub(crate) fn read(directory: &Path, is_certain: bool) -> Result<RollbackMarker, IdentityError> {
     let path = directory.join(NAME);
     let read = File::open(&path).and_then(|file| Ok((FileId::of(&file)?, io::read_to_string(file)?)));

@@ -25,16 +25,16 @@ pub struct StartStamp {
 pub enum Rollback {
     /// The peer's start count is lower than before, or two different processes have reported the same count.
     Started {
-        /// The last start number seen.
+        /// The peer's number of starts when this broker last saw it.
         known: u64,
-        /// The start number reported now.
+        /// The number of starts that the peer reports now.
         found: u64,
     },
     /// The peer reports fewer fsynced Raft state records (terms, votes and log positions) than it did before.
     Recorded {
-        /// The highest count reported so far.
+        /// The highest count of fsynced Raft state records that the peer had reported before.
         known: u64,
-        /// The count reported now.
+        /// The lower count of fsynced Raft state records that the peer reports now.
         found: u64,
     },
 }

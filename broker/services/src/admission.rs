@@ -110,7 +110,7 @@ impl Admission {
     }
 
     /// Checks the request only with the hook that a program embedding the broker may have installed. That is enough for
-    /// opening a stream, because each message on the stream gets the full checks.
+    /// opening a stream, because quotas and permissions are checked later for each message on the stream.
     ///
     /// # Errors
     /// Fails if the hook denies the request.
@@ -145,16 +145,16 @@ impl Admission {
         self.metrics.count_error(request);
     }
 
-    /// Counts a request that was rejected before the admission checks ran. The metrics record it as an error with zero
-    /// duration.
+    /// Counts a request that was rejected before it could be timed, for example because its login failed. The metrics
+    /// record it as an error with zero duration.
     #[cold]
     pub fn count_unadmitted(&self, request: &RequestContext) {
         self.metrics.measure(request, Duration::ZERO, None);
         self.metrics.count_error(request);
     }
 
-    /// Asks the embedding program's hook whether to allow the request, and stores the client's throttle time in
-    /// `request`.
+    /// Asks whether to allow the request, if a program that embeds the broker has installed a hook for that. Also
+    /// stores the client's throttle time in `request`.
     fn check_gate_and_quota(&self, request: &mut Arc<RequestContext>) -> Result<(), Denied> {
         self.ask_gate(request)?;
         let by_gate = self.gate.as_ref().map_or(Duration::ZERO, |gate| gate.throttle(request));
@@ -171,8 +171,8 @@ impl Admission {
     }
 }
 
-/// A guard for a request that passed the admission checks. Drop it once the response is ready, which records the
-/// request's duration.
+/// A guard for a request that the broker has accepted for processing. Drop it once the response is ready, which records
+/// the request's duration.
 pub struct Admitted {
     admission: Arc<Admission>,
     request: Arc<RequestContext>,

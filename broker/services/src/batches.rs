@@ -27,8 +27,8 @@ pub enum BatchRefusal {
     Invalid(BatchError),
     /// The broker cannot find out at the moment whether the batch's schemas are registered.
     Undecided,
-    /// The batch was not decompressed, because earlier batches of its request used up the request's decompression
-    /// limit. A retry can succeed.
+    /// The batch was not decompressed, because the broker limits how many bytes it decompresses for one produce
+    /// request, and earlier batches used up that limit. A retry can succeed.
     OverBudget,
 }
 

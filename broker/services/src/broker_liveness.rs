@@ -250,8 +250,8 @@ pub(crate) const PARTITIONS_AT_ONCE: usize = 256;
 /// How long a liveness snapshot is reused while no leader, peer or metadata changes.
 const SNAPSHOT_AGE_MAX: Duration = Duration::from_millis(100);
 
-/// How long, in microseconds, one unreachable broker is reported as a partition's guessed leader before the guess moves
-/// to the next.
+/// How long, in microseconds, this broker names the same unreachable broker to clients as a partition's leader before
+/// it tries the next one. It must guess the leader when it cannot reach a majority of the replicas.
 const TURN_MICROS: u64 = 2_000_000;
 
 #[cfg(test)]

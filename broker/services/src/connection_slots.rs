@@ -54,7 +54,7 @@ struct SlotPool {
     free: Arc<Semaphore>,
     count: usize,
     taken: Mutex<Vec<Weak<SlotState>>>,
-    /// How long a connection must have been idle before it can be evicted.
+    /// How long a connection must have been idle before it may be closed to admit a new one at the connection limit.
     idle_min: Duration,
 }
 
@@ -62,8 +62,8 @@ struct SlotPool {
 #[derive(Debug)]
 pub struct ConnectionSlot {
     holder: Arc<SlotState>,
-    /// The pool of established connections that this connection will move to. Set only while the connection is
-    /// unauthenticated.
+    /// The connection limit that this connection will count against once it has authenticated. `None` after
+    /// authentication.
     pending_in: Option<Arc<ConnectionSlots>>,
 }
 
@@ -71,10 +71,11 @@ pub struct ConnectionSlot {
 struct SlotState {
     /// When the connection last read or wrote bytes.
     last_active: Mutex<Instant>,
-    /// The waker of the task that reads the connection, which an eviction wakes.
+    /// The waker of the task that reads the connection. It is woken if the connection is closed to admit a new one.
     waker: Mutex<Option<Waker>>,
     evicted: AtomicBool,
-    /// The connection's permit within the limit. `None` once the connection has been evicted.
+    /// The connection's permit within the connection limit. `None` once the connection has been told to close, to admit
+    /// a new one.
     permit: Mutex<Option<OwnedSemaphorePermit>>,
 }
 
@@ -204,7 +205,8 @@ impl ConnectionSlot {
         slots.take().map(|slot| *self = slot).is_some()
     }
 
-    /// Returns whether the connection has been evicted. Otherwise `context` is woken by a later eviction.
+    /// Returns whether the connection must close to make way for a new one at the connection limit. If not, `context`
+    /// is woken when that happens later.
     pub fn check_evicted(&self, context: &Context<'_>) -> bool {
         *self.holder.waker.lock() = Some(context.waker().clone());
         self.holder.is_evicted()

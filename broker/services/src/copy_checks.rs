@@ -121,8 +121,8 @@ impl CopyChecks {
         self.forwarder.inquire(node, &inquiry).await.map(|(state, _)| state)
     }
 
-    /// Returns true while this broker leads the partition in the same term, and the reassignment that needs the check
-    /// is unfinished.
+    /// Returns true while a requested checksum check is still needed: this broker leads the partition in the same term,
+    /// and the reassignment that lowers its replication factor is unfinished.
     fn is_awaited(&self, check: &CopyCheck) -> bool {
         let image = self.view.image();
         let partition =
@@ -203,12 +203,12 @@ const REQUESTS_MAX: usize = 16;
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
-/// How long a request waits for a log's checksum check to finish. It must be shorter than `INQUIRY_WAIT`, after which
-/// the asking broker gives up.
+/// How long a broker waits for its log's checksum check to finish before it answers the leader that asked for the
+/// check. It must be shorter than `INQUIRY_WAIT`, after which that leader gives up.
 const RESULT_WAIT: Duration = Duration::from_millis(300);
 
-/// How long a successful checksum check is remembered. A leader with thousands of partitions must have time to ask for
-/// the result again.
+/// How long a broker remembers that its replica passed a checksum check. The leader that requested the check may have
+/// thousands of partitions, and must have time to ask for the result again.
 const RESULT_KEPT: Duration = Duration::from_secs(600);
 
 /// The maximum number of bytes that one blocking call reads.

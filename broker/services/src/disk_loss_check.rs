@@ -17,7 +17,8 @@ use raftline_shard::types::{ControllerCommand, ControllerError, Removal};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long the check before removing a broker waits for leader elections that are in progress.
+/// How long to wait for leader elections that are in progress, when checking that every partition of a lost broker has
+/// a leader elsewhere.
 const LEADERS_WAIT: Duration = Duration::from_secs(3);
 
 /// The service that checks whether a broker can be removed without losing acknowledged records.

@@ -281,8 +281,8 @@ impl Health {
 /// The Raft groups in which a broker can vote.
 enum Votes {
     In(BTreeSet<GroupId>),
-    /// The broker can vote in all its Raft groups. It runs an older version that does not report this, but that version
-    /// refuses to start if its stored Raft votes are lost.
+    /// The broker can vote in all its Raft groups. It runs an older version that does not list those groups, but such a
+    /// version refuses to start at all if it has lost its saved Raft terms and votes.
     NeverLost,
 }
 

@@ -91,8 +91,8 @@ pub const INLINE_DECOMPRESSED_BYTES: usize = 64 << 10;
 /// Compressed batches larger than this are always validated on the thread pool, never on the connection's own thread.
 pub const INLINE_BATCH_BYTES_MAX: usize = 8 << 10;
 
-/// The minimum that a batch counts toward `INLINE_DECOMPRESSED_BYTES` when it is validated on the connection's own
-/// thread. It accounts for the cost of setting up a decompressor.
+/// Small compressed batches are validated on the connection's own thread, up to `INLINE_DECOMPRESSED_BYTES` per
+/// request. Each batch counts as at least this many bytes, for the cost of setting up a decompressor.
 pub const INLINE_SETUP_BYTES: usize = 4 << 10;
 
 /// One principal's share of the memory for Kafka requests: one request of the maximum size.
@@ -226,7 +226,7 @@ pub const VERDICT_AGE_MAX: Duration = Duration::from_secs(30);
 /// The maximum partitions that one leader reads for one request of the message browser.
 pub const EXCERPTS_MAX: usize = 8;
 
-/// The initial estimate of the bytes to read per displayed record.
+/// The initial estimate of a record's size, from which the console's message browser decides how many bytes to fetch.
 pub const RECORD_BYTES_GUESS: u64 = 2 << 10;
 
 /// The most bytes that the console's message browser reads at once. After reaching the limit, it reads no further batch

@@ -27,7 +27,8 @@ pub struct RequestContext {
     pub work: Work,
     /// When the client stops waiting, if it sent a timeout. The broker does not retry after this time.
     pub deadline: Option<Monotonic>,
-    /// The time for which the client is throttled because of its quotas. The admission checks set it.
+    /// The time for which the client is throttled because of its quotas. It is set when the broker accepts the request
+    /// for processing.
     pub throttled: Duration,
     /// When the login expires, which also ends a stream.
     pub expires: Option<Monotonic>,

@@ -39,22 +39,25 @@ pub(crate) struct PeerTime {
 pub(crate) struct WallClock {
     /// The wall clock's offset from the monotonic clock at the last check, in milliseconds.
     distance: Option<i64>,
-    /// The expected offset of the wall clock from the monotonic clock, and when that expectation was last adjusted. The
-    /// expectation follows the actual offset only slowly, so that many small clock steps add up to a detectable jump.
+    /// The expected offset of the wall clock from the monotonic clock, and when that expectation was last adjusted. A
+    /// large difference from it counts as a jump of the wall clock. The expectation follows the actual offset only
+    /// slowly, so that many small clock steps add up to a detectable jump.
     right: Option<(i64, Monotonic)>,
     doubt: Option<Doubt>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Doubt {
-    /// The time since which the wall clock has stayed near the median of the brokers' clocks.
+    /// The time since which this broker's suspect wall clock has stayed near the median of all brokers' clocks. After
+    /// long enough, the clock is trusted again.
     right_since: Option<Monotonic>,
     /// How far the clock is ahead of the correct time, if that is known.
     ahead: Option<i64>,
 }
 
 impl WallClock {
-    /// Creates a tracker for a clock that is assumed correct at `now`. The first check detects any later jump.
+    /// Creates a tracker for a wall clock that is assumed correct at `now`. If the clock jumps before it is first
+    /// checked, that check detects the jump.
     pub fn right(now: Now) -> Self {
         let distance = distance(now);
         Self { distance: Some(distance), right: Some((distance, now.monotonic)), doubt: None }
@@ -137,7 +140,8 @@ impl WallClock {
     }
 }
 
-/// The bound on normal clock adjustments, as a divisor of the elapsed time. One part in 2000 is 43 s a day.
+/// The largest wall clock adjustment that counts as normal time synchronisation and not as a jump, as a divisor of the
+/// elapsed time. One part in 2000 is 43 s a day.
 const DRIFT_DIVISOR: i64 = 2000;
 
 /// Returns the wall clock's offset from the monotonic clock, in milliseconds. It changes only when the wall clock is

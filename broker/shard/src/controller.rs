@@ -48,12 +48,13 @@ pub(crate) struct Controller {
     /// For each voter of the metadata group that is down: when to replace it, or `None` if its replacement is already
     /// due. Used only by the leader.
     down_voters: BTreeMap<NodeId, Option<Monotonic>>,
-    /// The time of the next check for replica rebuilds that are blocked by a down broker, with the brokers that were
-    /// down at the previous check. Set only on the leader, and only if some brokers were down.
+    /// When the controller next checks for replicas that cannot be rebuilt because a broker is down, with the brokers
+    /// that were down at the previous check. Set only on the controller, and only if some brokers were down.
     rebuild_check: Option<(Monotonic, BTreeSet<NodeId>)>,
     /// When the controller next checks that preferred leaders are spread evenly. `None` until the metadata changes.
     balance_due: Option<Monotonic>,
-    /// The index of the last metadata change after which a check of the preferred leaders' balance was scheduled.
+    /// The index of the last metadata change after which the controller scheduled a check that preferred leaders are
+    /// spread evenly.
     balanced: Index,
     /// Commands that wait for their entry to commit.
     pub parked: Parking<ControllerReply>,
@@ -114,7 +115,8 @@ impl Controller {
         }
     }
 
-    /// Clears the leader's state and fails all waiting commands. The outcome of proposed commands is unknown.
+    /// Clears the controller's state when this replica stops leading the metadata group, and fails all waiting
+    /// commands. Commands that were already proposed may still commit.
     pub fn stop_leading<P>(&mut self, effects: &mut Vec<Effect<P>>) {
         self.planned = None;
         self.down_voters.clear();
@@ -126,8 +128,8 @@ impl Controller {
         }
     }
 
-    /// Sends the replies that waited for a majority to confirm this leader, for all leadership checks numbered up to
-    /// `through`.
+    /// Sends the replies that waited for a majority to confirm that this replica is still the controller. Requests for
+    /// such a confirmation are numbered, and those up to `through` have succeeded.
     pub fn confirmed<P>(&mut self, through: Round, effects: &mut Vec<Effect<P>>) {
         while let Some(parked) = self.unconfirmed.take_through(at_round(through).index) {
             effects.push(answer(parked.request, parked.value));
@@ -146,7 +148,7 @@ impl Controller {
             .min()
     }
 
-    /// Fails the commands whose entry is at `from` or later.
+    /// Fails the controller commands that wait for the log entry at index `from` or a later one to commit.
     pub fn refuse_from<P>(&mut self, from: Index, why: &ControllerError, effects: &mut Vec<Effect<P>>) {
         for parked in self.parked.take_from(from) {
             effects.push(answer(parked.request, Err(why.clone())));

@@ -59,7 +59,8 @@ pub(crate) struct Group {
     pub armed: Option<Monotonic>,
     /// The commit index last saved to disk, so that a restart knows which entries were committed.
     pub saved_commit: Index,
-    /// An error from a proposal. The replica is taken offline with this error as soon as the proposing code returns.
+    /// An error from proposing an entry that does not continue the log. The replica is taken offline with this error as
+    /// soon as the proposing code returns.
     failure: Option<Box<ShardAlarm>>,
     /// The group's initial voters.
     first: Vec<NodeId>,
@@ -84,7 +85,8 @@ pub(crate) struct Group {
     /// Set while the replicas that will remain after a reassignment still have to be checked for corruption. Until
     /// then, the leader does not change the membership.
     copy_check: Option<Box<PendingCopyCheck>>,
-    /// The term in which this replica reported the reassignment as complete.
+    /// The term in which this replica, as the leader, told the controller that the partition's reassignment is
+    /// complete.
     reported: Option<Term>,
     /// The waiting linearizable reads, oldest first. Invariant: empty unless the replica is running.
     barriers: Vec<Barrier>,
@@ -121,8 +123,8 @@ pub(crate) struct Replayed {
 pub(crate) struct Closed {
     /// The progress of the replica's repair. `None` unless the replica went offline because of corruption.
     repair: Option<Box<RepairProgress>>,
-    /// The assignment epoch (the partition's reassignment counter) at which the corruption was last reported to the
-    /// controller.
+    /// The value of the partition's reassignment counter (assignment epoch) when this replica last told the controller
+    /// that its log is corrupt.
     reported: Option<u64>,
     pub reason: String,
     pub term: Term,
@@ -130,8 +132,8 @@ pub(crate) struct Closed {
     /// The term in which this replica led when a failure took it offline. Its followers must be told that it stepped
     /// down.
     pub led: Option<Term>,
-    /// When to tell the followers again that this replica stepped down, and the retry interval, which doubles each
-    /// time.
+    /// When this failed leader next tells its followers that it has stepped down, and the retry interval, which doubles
+    /// each time.
     pub again: (Monotonic, Duration),
 }
 
@@ -144,11 +146,11 @@ pub(crate) struct WriteAdmission {
 
 /// The reason why a replica cannot start after its log was replayed.
 pub(crate) enum ReplayError {
-    /// An error during the replay has already taken the replica offline.
+    /// The replica is already offline, because an error occurred while its log was being read at startup.
     Closed,
     /// The replica is already running, so its log was replayed twice.
     Twice,
-    /// The replayed entries do not match the log's bounds.
+    /// The entries that were read at startup do not match the start and end that storage reported for the log.
     Wrong(&'static str),
 }
 
@@ -274,7 +276,8 @@ impl Group {
         Ok(memberships)
     }
 
-    /// Starts the Raft instance. The entries up to and including `through` have been applied.
+    /// Starts the replica's Raft instance once its log has been read. The entries up to and including `through` have
+    /// been applied.
     pub fn open<P>(
         &mut self,
         found: OpenedGroup,
@@ -400,7 +403,8 @@ impl Group {
         matches!(&self.stage, Stage::Open(raft) if raft.transferring().is_some())
     }
 
-    /// Returns whether there are appended entries or a failure that the partition or controller has not processed yet.
+    /// Returns whether the partition or controller that uses this Raft group has not yet been told of some appended
+    /// entries, or of a failure.
     pub fn has_unprocessed(&self) -> bool {
         self.failure.is_some() || self.tail.has_unseen()
     }

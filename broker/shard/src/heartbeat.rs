@@ -39,7 +39,8 @@ pub struct HeartbeatPayload {
 pub struct Echo {
     /// The original [`HeartbeatPayload::sent`] value.
     pub sent: Monotonic,
-    /// The time between receiving the heartbeat and sending the echo.
+    /// How long the peer held the heartbeat before it returned the timestamp. This time is not part of the network
+    /// round trip.
     pub held: Duration,
 }
 
@@ -109,8 +110,8 @@ pub struct HeartbeatMonitor {
     /// For each shard that has waiting events: the number of event batches that it has started, and since when that
     /// number is unchanged. This detects a shard that has stopped taking events.
     waiting: Vec<Option<(u64, Monotonic)>>,
-    /// A measure of how slow the disk is, from 0 to [`SLOW_BEATS`]. It rises with each tick that finds an overdue
-    /// fsync, and falls with each tick that finds none.
+    /// A measure of how slow the disk is, from 0 to [`SLOW_BEATS`]. It rises with each timer tick at which a pending
+    /// fsync has taken longer than normal, and falls with each other tick.
     slowness: u32,
     stopping: bool,
 }
@@ -277,7 +278,8 @@ impl HeartbeatMonitor {
         peer.update_liveness(by, beats);
     }
 
-    /// Returns the number of disconnected peers that are in their grace period.
+    /// Returns the number of peers whose connection has broken, but that do not count as down yet because they may
+    /// still reconnect.
     #[must_use]
     pub fn waiting(&self) -> usize {
         self.graces.len()
@@ -429,14 +431,14 @@ impl Peer {
     }
 }
 
-/// The divisor that gives the longest normal fsync time from the timeout for a stuck shard. By default, an fsync is
-/// overdue after 100 ms.
+/// An fsync counts as slower than normal once it has taken the timeout for a hung shard, divided by this value. By
+/// default, that is 100 ms.
 const OVERDUE_FRACTION: u32 = 20;
-/// A disk counts as slow once the timer ticks that find an overdue fsync outnumber the other ticks by this many. By
-/// default, that takes at least 5 s.
+/// A disk counts as slow once the timer ticks at which an fsync is slower than normal outnumber the other ticks by this
+/// many. By default, that takes at least 5 s.
 const SLOW_BEATS: u32 = 50;
 
-/// The number of heartbeat intervals between ticks when there are no peers.
+/// The time between two runs of the heartbeat timer while this broker has no peers, in heartbeat intervals.
 const IDLE_INTERVALS: u32 = 10;
 
 #[cfg(test)]

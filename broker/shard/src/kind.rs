@@ -86,8 +86,8 @@ impl GroupKind {
         }
     }
 
-    /// Fails the requests that wait for entries at index `lost` or later, because the leader's disk rejected those
-    /// entries.
+    /// Fails the requests that wait for entries at index `lost` or later, because this leader could not write those
+    /// entries to disk.
     pub fn refused_by_disk<P>(&mut self, lost: Index, context: &mut Context<'_, '_, P>) {
         match self {
             Self::Partition(partition) => partition.refused_by_disk(lost, context),
@@ -125,8 +125,8 @@ impl GroupKind {
         }
     }
 
-    /// Answers the requests that waited for a majority to confirm this leader, for all leadership checks numbered up to
-    /// `through`.
+    /// Answers the requests that waited for a majority to confirm that this replica still leads. Requests for such a
+    /// confirmation are numbered, and those up to `through` have succeeded.
     pub fn confirmed<P>(&mut self, through: Round, context: &mut Context<'_, '_, P>) {
         match self {
             Self::Partition(partition) => partition.confirmed(through, context),
@@ -233,7 +233,8 @@ impl GroupKind {
         }
     }
 
-    /// Runs the retention and compaction checks, when the shard's retention timer fires.
+    /// Checks whether the partition has records to delete by retention or to compact. Called when the shard's periodic
+    /// timer for these checks fires.
     pub fn check_cleanup<P>(&mut self, look: CleanupScope, context: &mut Context<'_, '_, P>) {
         match self {
             Self::Partition(partition) => partition.check_cleanup(look, context),
@@ -266,7 +267,8 @@ impl GroupKind {
         }
     }
 
-    /// Applies the topic's configs. Returns whether the retention timer must be scheduled.
+    /// Applies the topic's configs. Returns whether the shard must schedule a check for records that retention now
+    /// deletes.
     pub fn configure(&mut self, settings: Settings) -> bool {
         match self {
             Self::Partition(partition) => partition.configure(settings),

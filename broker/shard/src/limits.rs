@@ -43,8 +43,8 @@ pub const IN_SYNC_LAG_MAX: Duration = Duration::from_secs(10);
 /// The interval between a leader's in-sync checks while a follower lags.
 pub const IN_SYNC_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The number of partitions that run their retention check at once. It is small because each check may write to a log,
-/// and those writes delay the fsyncs that produce requests wait for.
+/// The number of partitions that check at once whether records have exceeded their retention. It is small because each
+/// check may append to a log, and those writes delay the fsyncs that produce requests wait for.
 pub const RETENTION_CHECKS_AT_ONCE: usize = 8;
 
 /// The pause between two batches of retention checks.
@@ -132,8 +132,9 @@ const _: () =
     assert!(PENDING_ENTRIES_MAX <= PARKED_PRODUCES_MAX, "every pending entry may have a produce waiting");
 const _: () = assert!(FETCH_BYTES_MAX >= raftline_proto::limits::BATCH_BYTES_MAX as u64);
 
-/// How long a replica's rebuild stays blocked by a down broker that a reassignment is adding, before the controller
-/// drops that broker. The unit is the maximum election timeout. The actual wait can be up to twice as long.
+/// How long the controller waits for a broker that is down, if a reassignment is adding that broker and so keeps
+/// another replica from being rebuilt. The controller then drops the broker from the reassignment. The unit is the
+/// maximum election timeout, and the actual wait can be up to twice as long.
 pub const ADDING_REPLICA_WAIT_TIMEOUTS: u32 = 5;
 
 /// The number of concurrent leadership transfers during shutdown. More start when half of them have completed.

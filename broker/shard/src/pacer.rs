@@ -14,14 +14,15 @@ use raftline_proto::time::Monotonic;
 pub(crate) struct Pacer {
     /// The refill rate, in bytes per second.
     rate: u64,
-    /// The number of bytes that may be sent now. Negative if more bytes were sent than were available.
+    /// The number of bytes that may be sent to lagging replicas now. Negative if more bytes were sent than the rate
+    /// limit allowed.
     tokens: i64,
     filled: Monotonic,
     window_began: Monotonic,
     latencies: Vec<Duration>,
     baseline: Option<Latency>,
-    /// Whether the rate limit delayed any message in the current measurement period. `None` if no replica needed to
-    /// catch up in that period.
+    /// Whether the rate limit for lagging replicas delayed any message in the current measurement period. `None` if no
+    /// replica needed to catch up in that period.
     was_refused: Option<bool>,
 }
 
@@ -45,9 +46,10 @@ impl Latency {
         Self { p99: (self.p99 * 31 + latest.p99) / 32, mean: (self.mean * 31 + latest.mean) / 32 }
     }
 
-    /// Returns whether the p99 or the mean commit latency is well above the baseline. The mean is checked too, because
-    /// producers limit their requests in flight, so a higher mean lowers their throughput. Their records then queue
-    /// inside the producer, and that delay does not show in the broker's p99.
+    /// Returns whether the p99 or the mean commit latency is well above `baseline`, the latency while no replica is
+    /// catching up. The mean is checked too, because producers limit their requests in flight, so a higher mean lowers
+    /// their throughput. Their records then queue inside the producer, and that delay does not show in the broker's
+    /// p99.
     fn exceeds(self, baseline: Self) -> bool {
         self.p99 > baseline.p99 * 3 / 2 + SLACK || self.mean > baseline.mean * 9 / 8 + SLACK
     }
@@ -125,10 +127,11 @@ impl Pacer {
 
 const WINDOW: Duration = Duration::from_millis(250);
 const LATENCIES_MAX: usize = 4096;
-/// A fixed amount of commit latency that is tolerated in addition to the allowed multiple of the baseline.
+/// The leader slows down lagging replicas if the commit latency exceeds a multiple of its normal value. This fixed
+/// amount is tolerated in addition to that multiple.
 const SLACK: Duration = Duration::from_millis(1);
-/// The longest time for which the catch-up rate limiter saves up unused bytes. It need not be longer, because a leader
-/// that was denied asks again within this time.
+/// The longest time for which the rate limiter for lagging replicas saves up unused bytes. It need not be longer,
+/// because a leader that had to delay a message tries again within this time.
 const BURST: Duration = Duration::from_millis(50);
 /// The size limit of a message to a replica that is catching up under the rate limit. New appends wait behind at most
 /// one such message.

@@ -172,7 +172,8 @@ impl Partition {
         self.refuse_deletions_from(Index::ZERO, &DeleteError::UnknownGroup, effects);
     }
 
-    /// Fails the requests that wait for entries at `lost` or later, which the disk rejected.
+    /// Fails the requests that wait for entries at index `lost` or later, because this leader could not write those
+    /// entries to disk.
     pub fn refused_by_disk<P>(&mut self, lost: Index, context: &mut Context<'_, '_, P>) {
         let why = match context.admission().disk {
             DiskSpace::Low { free_bytes, reserve_bytes } => {

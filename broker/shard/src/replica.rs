@@ -195,8 +195,8 @@ impl Replica {
         }
     }
 
-    /// Throttles replication to lagging followers. Those that receive whole segment files get no entries, and the
-    /// others are subject to the catch-up rate limit.
+    /// Throttles this leader's replication to lagging followers. Followers that are being sent whole segment files get
+    /// no single entries, and the others are subject to a rate limit that protects the commit latency.
     fn pace<P>(&mut self, turn: &mut Turn<'_, P>) {
         let Some(status) = self.group.status().filter(|status| status.leads()) else { return };
         if let Some(partition) = self.kind.partition_mut() {
@@ -284,8 +284,8 @@ impl Replica {
         self.kind.describe(&self.group)
     }
 
-    /// Replays log entries in order while the replica starts. Entries through `commit_hint`, an index that is known to
-    /// be committed, are applied immediately.
+    /// Processes stored log entries in order while the replica starts. Entries through `commit_hint`, an index that is
+    /// known to be committed, are applied immediately.
     pub fn replay<P>(&mut self, entries: &[EntryInfo], commit_hint: Index, turn: &mut Turn<'_, P>) {
         for entry in entries {
             if !self.group.replaying(entry) {
@@ -303,7 +303,7 @@ impl Replica {
         }
     }
 
-    /// Finishes the replay and starts taking part in Raft.
+    /// Starts taking part in Raft, once the replica has processed all stored entries of its log.
     pub fn opened<P>(&mut self, found: OpenedGroup, turn: &mut Turn<'_, P>) {
         let memberships = match self.group.replayed(&found) {
             Ok(memberships) => memberships,
@@ -339,7 +339,7 @@ impl Replica {
         self.with_kind(turn, GroupKind::trimmed);
     }
 
-    /// Rolls back the entries after `last`, which the disk rejected. The log now ends at `next_offset`.
+    /// Forgets the entries after `last`, which could not be written to disk. The log now ends at `next_offset`.
     pub fn append_failed<P>(&mut self, last: EntryId, next_offset: Offset, turn: &mut Turn<'_, P>) {
         if self.group.status().is_none() {
             return;

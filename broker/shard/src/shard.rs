@@ -53,12 +53,13 @@ pub struct Shard {
     /// The highest metadata index at which this broker deleted or recreated a replica before its last restart. Metadata
     /// older than this index is ignored, because acting on it would undo those steps.
     pub(crate) followed: Index,
-    /// The last version of the metadata that was ignored because it is older than the index `followed`.
+    /// The last version of the metadata that this shard ignored, because acting on it could undo a replica deletion
+    /// from before the restart. See `followed`.
     pub(crate) ignored_image: Option<Arc<MetadataImage>>,
     /// The version of the cluster metadata according to which this shard's replicas were last started, configured and
     /// deleted.
     pub(crate) image: Arc<MetadataImage>,
-    /// The partitions that still await their retention check in the current pass over all partitions.
+    /// The partitions that have not been checked for expired records yet, in the current pass over all partitions.
     retaining: BTreeSet<GroupId>,
     pub(crate) disk: DiskSpace,
     /// The time of the next attempt to transfer this broker's leaderships to other brokers. Set while its disk is full

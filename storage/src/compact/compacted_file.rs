@@ -24,8 +24,8 @@ pub(super) struct CompactedFile<D: Disk> {
     /// The encoded Raft membership that is stored after the segment's header, if any.
     membership: Option<Bytes>,
     range: CompactedRange,
-    /// The placeholder for the latest consecutive entries that compaction removed. It has not been written to the file
-    /// yet.
+    /// The placeholder entry that keeps the indexes and offsets of the latest consecutive entries that compaction
+    /// removed. It has not been written to the file yet.
     gap: Option<Gap>,
     buffer: Vec<u8>,
     /// The file offset of the buffer's first byte.
@@ -101,13 +101,13 @@ impl<D: Disk> CompactedFile<D> {
         self.index.time_first()
     }
 
-    /// Appends a stored entry or gap unchanged.
+    /// Copies an entry, or a placeholder from an earlier compaction, into the compacted file unchanged.
     pub(super) fn keep(&mut self, frame: &Frame<'_>) -> io::Result<()> {
         let time_max = batch_time_max(frame.header.kind, [frame.payload(), &[]]);
         self.push(&frame.header, frame.bytes, &[], time_max)
     }
 
-    /// Appends an entry with a rewritten batch.
+    /// Appends an entry whose batch has lost some records to compaction.
     pub(super) fn shrink(&mut self, header: &EntryHeader, batch: &Bytes) -> io::Result<()> {
         let payload_bytes = u32::try_from(batch.len()).map_err(io::Error::other)?;
         let header = EntryHeader { payload_bytes, ..*header };
@@ -169,7 +169,7 @@ impl<D: Disk> CompactedFile<D> {
         self.range.end_position = piece.end_position;
     }
 
-    /// Writes the buffered frames and the header, and fsyncs the file.
+    /// Writes the buffered entries and the header of the compacted file, and fsyncs it.
     pub(super) fn finish(mut self) -> Result<(OutputSegment, PathBuf), (PathBuf, io::Error)> {
         let header = match self.finish_file() {
             Ok(header) => header,

@@ -35,7 +35,7 @@ pub(super) enum Batch {
     Opaque,
 }
 
-/// Decodes the batch of a frame whose checksum was verified.
+/// Decodes the record batch of a stored entry whose checksum was verified.
 pub(super) fn open_batch(payload: &[u8]) -> Batch {
     BatchView::open(&Bytes::copy_from_slice(payload)).map_or(Batch::Opaque, Batch::Readable)
 }

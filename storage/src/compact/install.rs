@@ -22,7 +22,7 @@ use std::sync::Arc;
 /// Whether a compacted file can still replace its original segments, given how the log has changed since the compaction
 /// began.
 enum Fit {
-    /// The output replaces the log's segments from the `nth` onwards.
+    /// The compacted file can replace the log's segments, starting with the `nth`.
     Here { nth: usize },
     /// The segments that this compacted file would replace were deleted in the meantime.
     Trimmed,
@@ -30,7 +30,8 @@ enum Fit {
     No,
 }
 
-/// A job that renames one output segment into place. Run it on any thread, then return it to [`Log::finish_install`].
+/// A job that renames one compacted file over the original segments that it replaces. Run it on any thread, then return
+/// it to [`Log::finish_install`].
 pub struct SegmentInstall<D: Disk> {
     files: Arc<TempFiles<D>>,
     made: OutputSegment,

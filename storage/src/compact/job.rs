@@ -60,7 +60,8 @@ pub(super) struct InputReader<'a, D: Disk> {
 }
 
 impl<D: Disk> InputReader<'_, D> {
-    /// Calls `visit` with each verified frame of `piece`, until it breaks.
+    /// Calls `visit` with each stored entry of the segment `piece`, after verifying its checksum. Stops when `visit`
+    /// breaks.
     pub(super) fn for_each_frame(
         &self,
         piece: &InputSegment,

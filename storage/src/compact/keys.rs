@@ -14,7 +14,8 @@ use std::hash::BuildHasher;
 /// Computes the 128-bit hashes of record keys.
 pub(crate) struct KeyHasher(RandomState, RandomState);
 
-/// A key's 128-bit hash. Its first 64 bits determine which compaction pass handles the key.
+/// A record key's 128-bit hash. If not all keys fit in memory, compaction makes several passes over the log, and the
+/// first 64 bits determine which pass handles the key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct KeyHash(u64, u64);
 

@@ -17,12 +17,12 @@ use std::ops::ControlFlow;
 /// The facts that all passes of a compaction need about the entries to be compacted.
 pub(super) struct Survey {
     pub(super) hashes: KeyHasher,
-    /// The last data entry.
+    /// The last entry with a record batch among those to be compacted.
     pub(super) last_batch: Option<Index>,
 }
 
 impl Survey {
-    /// Finds the last batch, searching the inputs backwards.
+    /// Finds the last record batch among the entries to be compacted, searching the segments backwards.
     pub(super) fn of<D: Disk>(
         reading: &InputReader<'_, D>,
         pieces: &[InputSegment],

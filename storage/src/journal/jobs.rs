@@ -13,7 +13,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 pub struct JournalWrite<D: Disk> {
     file: Arc<D::File>,
     lap: LapHeader,
-    /// The offset of this write within its region of the journal file.
+    /// The offset of this write within a region of the journal file. The file has two regions, which are filled
+    /// alternately.
     at: u64,
     records: Vec<Redo>,
     /// The segment file of each record.
@@ -63,8 +64,9 @@ impl<D: Disk> JournalWrite<D> {
         }
     }
 
-    /// Starts writing some of the journaled segment files to disk, without waiting. Otherwise all their data would be
-    /// written at once when the journal region is freed, which would delay concurrent fsyncs.
+    /// Asks the kernel to start writing some segment files whose appends are durable only in the journal, without
+    /// waiting. Otherwise all their data would be written at once when they are fsynced to free journal space, which
+    /// would delay concurrent fsyncs.
     fn write_behind(&self) {
         let is_due = |redo: &Redo| redo.at / WRITE_BEHIND_BYTES != redo.end() / WRITE_BEHIND_BYTES;
         let due = self.records.iter().zip(&self.segments).filter(|(redo, _)| is_due(redo));
@@ -72,7 +74,8 @@ impl<D: Disk> JournalWrite<D> {
     }
 }
 
-/// The number of bytes by which a journaled segment grows before the kernel is asked again to write it to disk.
+/// The number of bytes by which a segment grows, while its appends are durable only in the journal, before the kernel
+/// is asked again to write it to disk.
 const WRITE_BEHIND_BYTES: u64 = 128 << 10;
 
 /// The maximum number of segment files that one journal write asks the kernel to start writing to disk. It is small
@@ -101,7 +104,8 @@ pub(super) enum JobOutcome<D: Disk> {
 }
 
 impl<D: Disk> JournalJob<D> {
-    /// Creates the journal file, or fsyncs the segments that a full region of it covers and frees that region.
+    /// Creates the write-ahead journal's file, or frees one of its two regions by fsyncing the segments whose appends
+    /// that region holds.
     #[must_use]
     pub fn run(self) -> JournalJobDone<D> {
         JournalJobDone(match self.task {

@@ -40,13 +40,13 @@ pub(super) struct LapHeader {
 }
 
 impl LapHeader {
-    /// Returns both headers of a new file.
+    /// Returns the headers of a new journal file, one for each of its two alternately filled regions.
     pub(super) fn first(bytes: u64, owner: Incarnation) -> [Self; 2] {
         [0, 1].map(|half| Self { half, lap: 0, bytes, owner }.renewed())
     }
 
-    /// Returns the header for the next use of the same journal region. Writing it invalidates the region's current
-    /// records.
+    /// Returns the header with which one of the journal file's two regions is reused. Writing it invalidates the
+    /// region's current records.
     pub(super) fn renewed(self) -> Self {
         Self { lap: RandomState::new().hash_one(self.lap) | 1, ..self }
     }
@@ -73,7 +73,8 @@ impl LapHeader {
         file.write_at(&[IoSlice::new(&bytes)], self.half as u64 * HEADER_PAGE_BYTES)
     }
 
-    /// Reads the header of the journal region numbered `half`. Returns `None` if it is corrupt.
+    /// Reads the header of one of the journal file's two regions; `half` is 0 or 1. Returns `None` if the header is
+    /// corrupt.
     fn read(file: &impl DiskFile, half: usize, path: &Path) -> io::Result<Option<Self>> {
         let mut bytes = [0; HEADER_BYTES];
         let is_read = none_if_lost(file.read_at(&mut bytes, half as u64 * HEADER_PAGE_BYTES))?.is_some();

@@ -23,12 +23,13 @@ const FILES_PER_THREAD_MIN: usize = 128;
 /// The name of the file that marks the shard's logs as possibly having lost their last entries. See [`mark_torn`].
 const TORN: &str = "torn";
 
-/// The findings of a replay.
+/// The findings of copying the write-ahead journal's records into their segments at startup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Replayed {
     /// The number of valid records.
     pub records: usize,
-    /// Whether fsynced records may be lost. The journal is then removed, and recreated when needed.
+    /// Whether fsynced records of the write-ahead journal may be lost. The journal is then removed, and recreated when
+    /// needed.
     pub was_damaged: bool,
     /// Whether any of the shard's logs may have lost acknowledged entries undetectably, after its recorded fsynced
     /// position. Every log is then treated as if its last write had been incomplete.

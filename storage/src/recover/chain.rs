@@ -7,7 +7,7 @@ use raftline_proto::entry::EntryError;
 use raftline_proto::ids::Position;
 use std::path::Path;
 
-/// Returns the indexes of the scans that form the log, oldest first.
+/// Returns the indexes of the scanned segment files that form the log, oldest first.
 ///
 /// In sequence order, a segment joins if it starts a log, or if the log so far holds the entry that it continues after.
 /// Any later entries are then void. By Raft's Log Matching property, the same term and index imply the same history, so

@@ -18,7 +18,7 @@ pub(crate) enum RedundantDamage {
     },
     /// The corruption is in a snapshot, which can be discarded because the earlier entries hold the same state.
     Snapshot {
-        /// The sequence of the snapshot's segment.
+        /// The number of the segment file that holds the corrupt snapshot.
         sequence: u64,
         /// The entry before the snapshot.
         previous: EntryId,

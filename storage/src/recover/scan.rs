@@ -22,7 +22,7 @@ use std::path::Path;
 pub(crate) struct Scan {
     pub(crate) sequence: u64,
     pub(crate) len: u64,
-    /// True for a preallocated file: the last one, containing only zeros.
+    /// True if this is the log's last file and contains only zeros, because it was preallocated for the next segment.
     pub(crate) is_blank: bool,
     pub(crate) state: Result<Scanned, Damage>,
 }
@@ -77,13 +77,14 @@ impl Scanned {
     }
 }
 
-/// Selects the segments that are loaded from their footers instead of being scanned.
+/// Selects the segments that startup does not scan. Their index and summary are instead loaded from a footer at the end
+/// of the file.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Footers {
     /// The position up to which the log is known to be fsynced. Only segments that end below it are loaded from their
     /// footers, so the last segment is always scanned.
     pub(crate) below: Position,
-    /// A segment to scan even if it has a footer.
+    /// The number of a segment to scan in full, even if a footer at its end already holds the result of a scan.
     pub(crate) except: Option<u64>,
 }
 
@@ -168,7 +169,8 @@ fn scan_file<D: Disk>(
     Ok(Scan { sequence, len, is_blank: false, state: Ok(scanned) })
 }
 
-/// Scans entries until the bytes are not the next valid entry. Calls `seen` for each frame.
+/// Scans a segment's entries until the bytes are not the next valid entry. Calls `seen` for each entry, and for each
+/// placeholder for compacted entries.
 pub(crate) fn scan_entries<F: DiskFile>(
     reader: &mut Reader<'_, F>,
     header: SegmentHeader,
@@ -254,7 +256,7 @@ pub(crate) fn gap_in(header: &EntryHeader, payload: &[u8]) -> Result<Option<Gap>
     if header.kind == EntryKind::Gap { Gap::decode(header, payload).map(Some) } else { Ok(None) }
 }
 
-/// Reads and verifies the frame at `at`.
+/// Reads the stored entry at file offset `at`, and verifies its checksum.
 pub(crate) fn next_entry<'r, F: DiskFile>(
     reader: &'r mut Reader<'_, F>,
     at: u64,

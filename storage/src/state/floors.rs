@@ -63,7 +63,8 @@ pub(super) fn inspect<D: Disk>(disk: &D, dir: &Path) -> io::Result<FloorsFile> {
 pub(super) struct Floors<D: Disk> {
     disk: D,
     dir: PathBuf,
-    /// The open floors file, or `None` if the disk was too full to create it at startup.
+    /// The open file that records how far each log was fsynced, or `None` if the disk was too full to create it at
+    /// startup.
     file: Option<Arc<D::File>>,
     birth: u64,
     /// The file's fixed-size records: one for the state file, followed by one per group. `None` marks a removed group.
@@ -88,8 +89,8 @@ enum FloorSlot {
     Floor(GroupId, Position),
 }
 
-/// The maximum number of deleted Raft groups that the durable version of the floors file may still list. Above it, the
-/// file is rewritten.
+/// The maximum number of deleted Raft groups whose fsynced log positions may still be listed on disk in the `floors`
+/// file. Above it, the file is rewritten.
 const STALE_MAX: usize = 4096;
 /// The maximum number of unchanged records between two changed ones for which a single write covers them all. With more
 /// in between, two write calls are faster.
@@ -103,7 +104,7 @@ fn path(dir: &Path) -> PathBuf {
     dir.join("floors")
 }
 
-/// Reads the file, ignoring corrupt slots.
+/// Reads the file that records how far each log was fsynced, ignoring corrupt records.
 pub(super) fn read<D: Disk>(disk: &D, dir: &Path) -> io::Result<FloorsRead> {
     let mut found = FloorsRead::default();
     let file = match disk.open(&path(dir)) {
@@ -202,7 +203,7 @@ impl<D: Disk> Floors<D> {
         self.put(place, Some(FloorSlot::Floor(group, floor)));
     }
 
-    /// Frees a removed group's slot.
+    /// Frees the record that holds the fsynced log position of a removed Raft group, for another group to reuse.
     pub(super) fn forget(&mut self, group: GroupId) {
         if let Some(place) = self.places.remove(&group) {
             self.put(place, None);
@@ -218,7 +219,8 @@ impl<D: Disk> Floors<D> {
         self.is_outdated = true;
     }
 
-    /// Sets the state file's fsynced position, for the next write.
+    /// Sets how far the shard's file of Raft terms and votes is fsynced, to be recorded by the next write of the
+    /// `floors` file.
     pub(super) fn note_state_synced(&mut self, journal: Synced) {
         self.put(0, Some(FloorSlot::StateSynced(journal, self.birth)));
     }
@@ -230,8 +232,8 @@ impl<D: Disk> Floors<D> {
         }
     }
 
-    /// Writes the changed slots, with one call for nearby slots. If a group is being recreated, durably erases the
-    /// fsynced position of its old log.
+    /// Writes the fsynced log positions that have changed, with one call for records that are close together in the
+    /// file. If a replica is being recreated, durably erases the position of its old log.
     pub(super) fn write(&mut self, journal: Synced) -> io::Result<()> {
         if self.is_outdated {
             match (self.rewrite(journal), &self.file) {

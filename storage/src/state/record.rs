@@ -115,9 +115,9 @@ pub enum SlotError {
          generation {found}, but the file has generation {expected}"
     )]
     Generation {
-        /// The generation of the file.
+        /// How often the file of Raft terms and votes has been opened (its generation), according to its header.
         expected: u32,
-        /// The generation in the record.
+        /// The generation (open count) of the file that the record was written for.
         found: u32,
     },
     /// A kind that this version does not know.

@@ -1,5 +1,5 @@
-//! Rewrites the state file: writes a temporary file, fsyncs it, and renames it over the old one. This blocks on the
-//! disk, so it runs as part of a sync round.
+//! Rewrites the file of Raft terms and votes: writes a temporary file, fsyncs it, and renames it over the old one. This
+//! blocks on the disk, so it runs together with a shard's batch of fsyncs.
 
 use super::record::{Header, StateChange};
 use super::slot_file::{encode, path};

@@ -28,17 +28,19 @@ pub(super) struct SlotFile<D: Disk> {
     next_sequence: u64,
     /// The last record known to be fsynced.
     synced_through: u64,
-    /// The last record that a later record in the file marks as fsynced. Recovery can detect corruption up to this
-    /// record.
+    /// The last record that a later record in the file of Raft terms and votes marks as fsynced. Up to this record,
+    /// recovery can tell corruption from an incomplete write.
     marked_through: u64,
-    /// The number of records ever appended in this directory. Rewritten records do not count.
+    /// The number of Raft state records ever appended in this shard's directory. Records that are copied when the file
+    /// is compacted do not count.
     recorded: u64,
-    /// How many of the records ever appended are known to be fsynced.
+    /// How many of the Raft state records ever appended in this shard's directory are known to be fsynced.
     recorded_synced: u64,
     /// The number of records above which the file may be rewritten to drop outdated ones. The default is
     /// [`REWRITE_SLOTS_MIN`].
     pub(super) slots_min: u64,
-    /// The rewrite in progress. Nothing may be appended meanwhile, because records added to the old file would be lost.
+    /// The running job that replaces the file with a copy without outdated records. Nothing may be appended meanwhile,
+    /// because records added to the old file would be lost.
     rewrite: Option<Arc<Rewrite<D>>>,
 }
 
@@ -51,10 +53,12 @@ pub(super) struct Written {
     recorded: u64,
 }
 
-/// The file is rewritten when it has more slots than this, and more than four per group.
+/// The file of Raft terms and votes is rewritten to drop outdated records once it has more records than this, and more
+/// than four per Raft group.
 const REWRITE_SLOTS_MIN: u64 = 1024;
 const REWRITE_RATIO: u64 = 4;
-/// The file's growth step, which is also its spare space after a rewrite.
+/// The number of bytes by which the file of Raft terms and votes grows at a time. A rewritten file starts with this
+/// much spare space.
 const STEP_BYTES: u64 = 64 << 10;
 
 pub(super) fn path(dir: &Path) -> PathBuf {
@@ -87,7 +91,7 @@ impl<D: Disk> SlotFile<D> {
         self.next_sequence - 1
     }
 
-    /// Returns the number of records ever appended here that are known to be fsynced.
+    /// Returns the number of Raft state records that were ever appended and fsynced in this shard's directory.
     pub(super) fn records_synced(&self) -> u64 {
         self.recorded_synced
     }
@@ -97,7 +101,8 @@ impl<D: Disk> SlotFile<D> {
         Written { through: self.last_sequence(), recorded: self.recorded }
     }
 
-    /// Returns the file's generation and its last record known to be fsynced.
+    /// Returns how often the file of Raft terms and votes has been opened (its generation), and its last record known
+    /// to be fsynced.
     pub(super) fn known_synced(&self) -> floors::Synced {
         (self.generation, self.synced_through)
     }
@@ -114,7 +119,8 @@ impl<D: Disk> SlotFile<D> {
         self.slots > self.slots_max(groups)
     }
 
-    /// Returns the number of slots above which a file with this many groups is rewritten.
+    /// Returns the number of records above which the file is rewritten to drop outdated ones, given its number of Raft
+    /// groups.
     fn slots_max(&self, groups: usize) -> u64 {
         self.slots_min.max(REWRITE_RATIO * groups as u64)
     }
@@ -226,9 +232,9 @@ pub(super) struct Content {
     /// [`StateChange::DeletionsThrough`].
     pub(super) deletions_through: Index,
     pub(super) recovery: StateRecovery,
-    /// The file's generation, or 0 if there is no file.
+    /// How often the file of Raft terms and votes has been opened, or 0 if there is no file.
     pub(super) generation: u64,
-    /// The number of records ever appended in this directory.
+    /// The number of Raft state records ever appended in this shard's directory.
     pub(super) recorded: u64,
 }
 

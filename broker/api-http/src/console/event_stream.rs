@@ -93,7 +93,8 @@ async fn send_updates(
     }
 }
 
-/// Renders the view again. Permissions, quotas and metrics apply to each refresh as they do to a request.
+/// Builds the JSON for a console page with live updates again. Permissions, quotas and metrics apply to each refresh as
+/// they do to a request.
 async fn refresh(view: ConsoleView, viewer: &Viewer, query: &mut ViewQuery) -> Result<String, HttpError> {
     let (broker, mut context) = (&viewer.broker, Arc::clone(&viewer.context));
     let _admitted = broker

@@ -180,8 +180,8 @@ async fn scan_all(
     outcomes
 }
 
-/// Sends one request for `scans` to the leader. Removes and completes the scans that the response covers, of which
-/// there is at least one.
+/// Asks a partition leader for the records of `scans` in one request. Removes and completes the scans that the response
+/// covers, of which there is at least one.
 async fn scan_first(
     viewer: &Viewer,
     leader: Option<NodeId>,

@@ -17,7 +17,8 @@ pub(super) struct Cache {
     slots: HashMap<i32, CachedSession>,
     /// The session ids, ordered by the time of their last use. Invariant: contains each session exactly once.
     by_use: BTreeSet<(Monotonic, i32)>,
-    /// The sessions that are old enough to be evicted by a larger one, ordered by size.
+    /// The fetch sessions that are old enough for a larger new session to evict them from a full cache, ordered by
+    /// size.
     displaceable: BTreeSet<(usize, i32)>,
     /// The ids of the sessions that each connection started, oldest first. Invariant: no list is empty.
     by_connection: HashMap<ConnectionId, Vec<i32>>,

@@ -24,7 +24,7 @@ pub struct ClockFile {
     noted: ClockVerdict,
 }
 
-/// The latest finding on whether the wall clock is correct.
+/// The result of the latest check of whether this broker's wall clock is correct.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct ClockVerdict {
     /// The correct time minus the time since boot, in milliseconds. `None` if unknown, as after a reboot.
@@ -101,8 +101,8 @@ impl ClockFile {
         }
     }
 
-    /// Writes the file without an fsync. A power cut is followed by a reboot, which makes the stored clock offset
-    /// useless anyway.
+    /// Saves the wall clock's offset from the time since boot, without an fsync. A power cut is followed by a reboot,
+    /// which makes the saved offset useless anyway.
     async fn write(mut self, now: ClockVerdict) -> Self {
         if !now.is_worth_noting_after(&self.noted) {
             return self;
@@ -130,8 +130,8 @@ const DOUBTED: &str = "doubted";
 /// The file with the kernel's boot id, which changes at every boot.
 const BOOT_ID_PATH: &str = "/proc/sys/kernel/random/boot_id";
 
-/// The smallest change of the clock offset that causes the file to be rewritten. Smaller changes are ignored, because
-/// time synchronisation adjusts the clock slightly all the time.
+/// The smallest change of the wall clock's offset from the time since boot for which the broker saves that offset
+/// again. Smaller changes are ignored, because time synchronisation adjusts the clock slightly all the time.
 const WORTH_NOTING_MS: u64 = 1000;
 
 #[cfg(test)]
@@ -164,8 +164,8 @@ mod tests {
         }
     }
 
-    /// It takes three running brokers to tell whose clock is wrong. The first two brokers to restart must therefore
-    /// remember the earlier finding.
+    /// Brokers find a wrong wall clock by comparing clocks, which takes three running brokers. The first two brokers to
+    /// restart must therefore remember that their clock was wrong.
     #[tokio::test]
     async fn wrong_clock_stays_doubted_until_it_is_corrected() {
         let directory = tempfile::tempdir().unwrap();

@@ -17,8 +17,8 @@ use crate::threads::heartbeat::ShardActivity;
 use crate::view::NodeView;
 use raftline_common::clock::Clock;
 
-/// The handle of the probe thread, which exits when this is dropped. The thread is never joined, so a hung disk blocks
-/// no other thread.
+/// The handle of the thread that detects a hung disk with small test writes. The thread exits when this is dropped. It
+/// is never joined, so a hung disk blocks no other thread.
 pub(crate) struct DiskProbe {
     _stop: mpsc::Sender<()>,
 }

@@ -82,23 +82,23 @@ impl FileReclaimer {
 
 #[derive(Default)]
 struct TrashQueue {
-    /// The deleted files and directories whose space is still to be freed. The first is in progress.
+    /// The deleted files and directories whose disk space is still to be freed. The first one is being freed now.
     paths: VecDeque<TrashPath>,
     /// The deleted files that were still open elsewhere, and the directories that contain such a file. Each has the
     /// time of its next attempt, and the earliest is first.
     in_use: VecDeque<(Monotonic, TrashPath)>,
-    /// The total bytes that the broker had appended to its logs at the previous freeing step.
+    /// The total bytes that the broker had appended to its logs when this thread last freed part of a deleted file.
     appended: u64,
-    /// The number of bytes that must still be freed before the next pause, so that disk space is freed as fast as
-    /// producers use it.
+    /// The bytes of deleted files that this thread must still free before it pauses again, so that disk space is freed
+    /// as fast as producers use it.
     owed_bytes: u64,
 }
 
 struct TrashPath {
     path: PathBuf,
     since: Monotonic,
-    /// Whether the step that precedes freeing is done. For a directory, that step queues its files. For a file, it
-    /// fsyncs the rename that marked the file as deleted.
+    /// Whether this path is ready for its disk space to be freed. A directory is ready once its files are queued. A
+    /// file is ready once the rename that marked it as deleted is fsynced.
     is_prepared: bool,
 }
 

@@ -3,7 +3,8 @@
 //! for.
 //!
 //! Free space is checked once a second. A fast writer fills 256 MB in less time than that, so it is also checked
-//! whenever the shards have appended a quarter of the space left above the disk reserve.
+//! whenever the shards have appended a quarter of the usable space: the free space above the amount that the broker
+//! must keep free.
 
 use std::io;
 use std::path::PathBuf;
@@ -48,7 +49,7 @@ pub struct Preallocator<D: Disk> {
 pub struct Allocations<D: Disk> {
     jobs: mpsc::Sender<PreallocatorJob<D>>,
     awaited: mpsc::Sender<ShardAllocation<D>>,
-    /// The bytes that may be appended before the next check of free space.
+    /// The bytes that all logs together may still append before free disk space is checked again.
     bytes_until_check: Arc<AtomicI64>,
 }
 
@@ -150,7 +151,7 @@ impl<D: Disk> Allocations<D> {
         self.send(PreallocatorJob::MakeRoom);
     }
 
-    /// Counts appended bytes toward the next check of free space.
+    /// Counts bytes that were appended to a log. Free disk space is checked again once enough bytes have been appended.
     pub fn spent(&self, bytes: u64) {
         let bytes = i64::try_from(bytes).unwrap_or(i64::MAX);
         let before = self.bytes_until_check.fetch_sub(bytes, Ordering::Relaxed);
@@ -216,14 +217,14 @@ pub struct SpaceWatch {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Level {
     Enough,
-    /// Free disk space is below the reserve.
+    /// Free disk space is below the amount that the broker is configured to keep free.
     Low,
-    /// Free disk space is below half of the reserve.
+    /// Free disk space is below half of the amount that the broker is configured to keep free.
     Half,
 }
 
 impl SpaceWatch {
-    /// Creates a watch that initially assumes enough free space.
+    /// Creates a detector for free disk space falling below `reserve_bytes`. It initially assumes enough free space.
     #[must_use]
     pub const fn new(reserve_bytes: u64) -> Self {
         Self { reserve_bytes, level: Level::Enough }

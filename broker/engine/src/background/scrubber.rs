@@ -1,4 +1,4 @@
-//! The scrubber thread, which verifies the checksums of stored data at a bounded rate.
+//! The scrubber, a background thread that verifies the checksums of stored data at a bounded rate.
 
 use std::io;
 use std::ops::ControlFlow;
@@ -23,7 +23,7 @@ pub enum ScrubEvent {
     Files(Arc<SegmentListing>),
 }
 
-/// The handle of the scrubber thread.
+/// The handle of the background thread that verifies the checksums of all logs.
 pub struct Scrubber {
     stop: mpsc::Sender<()>,
     thread: JoinHandle<()>,
@@ -108,15 +108,17 @@ fn scrub_step<D: Disk>(
 /// [`limits::SCRUB_FAST_BYTES`], corruption is found and repaired within a minute.
 struct Pass {
     fast_bytes_left: u64,
-    /// The time that this scan has spent reading at the fast rate.
+    /// The time that the current checksum scan of all logs has spent reading at its higher rate limit,
+    /// `SCRUB_FAST_STEP_BYTES` per step. Each scan starts at that rate.
     fast: Duration,
-    /// The time that this scan has spent reading at the slow rate, or opening many small files.
+    /// The time that the current checksum scan of all logs has spent reading less than `SCRUB_FAST_STEP_BYTES` per
+    /// step, because it was throttled or its files were small. It determines the pause before the next scan.
     slow: Duration,
 }
 
 impl Pass {
-    /// Returns the rate limits for the first checksum scan after startup. That whole scan runs at the fast rate,
-    /// because startup does not verify the entries of sealed segments.
+    /// Returns the rate limits for the first checksum scan after startup. Later scans slow down after
+    /// `SCRUB_FAST_BYTES`, but this one does not, because startup does not verify the entries of sealed segments.
     const fn first() -> Self {
         Self { fast_bytes_left: u64::MAX, fast: Duration::ZERO, slow: Duration::ZERO }
     }
@@ -148,7 +150,7 @@ mod tests {
     use crate::test_rounds::rounds;
     use raftline_storage::SimDisk;
 
-    /// Returns the time from the start of one pass to the start of the next.
+    /// Returns the time from the start of one checksum scan of `stored` bytes to the start of the next.
     fn period(pass: &mut Pass, mut stored: u64) -> Duration {
         let mut took = Duration::ZERO;
         while stored > 0 {

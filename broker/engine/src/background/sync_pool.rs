@@ -61,7 +61,8 @@ struct SyncJob<D: Disk> {
     flight: Arc<RoundUnderWay<D>>,
 }
 
-/// A batch of fsyncs in progress, with a count of its parts that are not durable yet.
+/// A batch of fsyncs that is spread over several threads, with the number of threads' shares that have not finished
+/// yet.
 struct RoundUnderWay<D: Disk> {
     shard: usize,
     parts_left: AtomicUsize,

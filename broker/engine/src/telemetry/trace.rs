@@ -27,7 +27,7 @@ pub struct Trace {
 #[derive(Clone, Copy, Debug)]
 pub struct TraceStage {
     pub name: &'static str,
-    /// The follower that the stage concerns.
+    /// The follower that this stage of a produce request's trace measures, if it measures one.
     pub node: Option<NodeId>,
     pub from: Duration,
     pub up_to: Option<Duration>,

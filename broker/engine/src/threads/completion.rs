@@ -13,7 +13,8 @@ use raftline_executor::payload::Payload;
 use raftline_executor::readmission::Readmitted;
 use raftline_executor::{CompactionDone, FileWorkDone, OpenedLog, ReadDone, SyncRound};
 
-/// A message that a shard's inbox never rejects.
+/// A message to a shard, such as the result of background work, that is accepted even if the shard's event queue is
+/// full.
 pub enum Completion {
     /// An event that must not be lost.
     Event(Box<Event<Payload>>),

@@ -272,7 +272,8 @@ impl Shards {
         self.senders[shard].notify(completion);
     }
 
-    /// Queues a completion without waking the shard. See [`Sender::notify_without_wake`].
+    /// Queues the result of background work for a shard, without waking the shard's thread. See
+    /// [`Sender::notify_without_wake`].
     pub(crate) fn notify_without_wake(&self, shard: usize, completion: Completion) {
         self.senders[shard].notify_without_wake(completion);
     }
@@ -334,7 +335,7 @@ impl Drop for UnsentRequest<'_> {
 /// The destination of an event.
 enum Route {
     Group(GroupId),
-    /// The event goes to shard 0, and is rejected if that inbox is full.
+    /// The event goes to shard 0, and is rejected if that shard's event queue is full.
     First,
     /// The event goes to every shard, and is never rejected.
     All,

@@ -82,9 +82,10 @@ impl HeartbeatSender {
 #[derive(Debug)]
 pub(crate) struct ShardActivity {
     shards: Vec<ShardBusy>,
-    /// The time at which the last fsync or test write to the disk completed.
+    /// The time at which the disk last completed an fsync or a test write. The broker makes test writes to detect a
+    /// hung disk while it is idle.
     synced: AtomicTime,
-    /// The start time of the test write that is running, if any.
+    /// The start time of the running test write, with which an idle broker checks that its disk responds.
     probe: AtomicTime,
 }
 
@@ -140,14 +141,14 @@ impl ShardActivity {
         self.synced.set(now);
     }
 
-    /// Returns true if an fsync is running or has completed since `then`. In that case a hung disk is noticed anyway,
-    /// so no test write is needed.
+    /// Returns true if an fsync is running or has completed since `then`. That fsync would reveal a hung disk, so the
+    /// broker need not check the disk with a test write.
     pub(crate) fn is_disk_known(&self, then: Monotonic) -> bool {
         self.synced.get().is_some_and(|synced| synced >= then)
             || self.shards.iter().any(|shard| shard.sync.get().is_some())
     }
 
-    /// Records the start of a disk probe.
+    /// Records the start of a test write that checks whether the disk responds.
     pub(crate) fn begin_probe(&self, now: Monotonic) {
         self.probe.set(now);
     }

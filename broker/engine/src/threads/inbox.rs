@@ -58,7 +58,8 @@ impl Default for InboxBounds {
 /// The source of a queued value. Each source has its own limit on how full the inbox may be for a value to be accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Class {
-    /// A batch from a producer. It waits outside the inbox while the shard has a backlog.
+    /// A batch from a producer. It is not queued while the shard already has `backlog_max` batches and peer messages to
+    /// process.
     Producer,
     /// A client request other than a produce. As the inbox fills up, it rejects these requests before it rejects
     /// messages from other brokers.
@@ -191,7 +192,7 @@ impl<T: Send + 'static, N: Send + 'static> Sender<T, N> {
         self.shared.has_completions.store(true, Ordering::Release);
     }
 
-    /// Returns true if a value or completion is waiting for the consumer.
+    /// Returns true if an ordinary event or a result of background work is waiting for the shard's thread.
     #[must_use]
     pub fn has_queued(&self) -> bool {
         let shared = &self.shared;
@@ -246,13 +247,14 @@ impl<T: Send + 'static, N: Send + 'static> Receiver<T, N> {
         }
     }
 
-    /// Returns the inbox lock, for threads that share this receiver.
+    /// Returns the lock that lets only one thread at a time take values from this queue, for threads that share this
+    /// receiver.
     pub(crate) fn consumer_lock(&self) -> Arc<InboxLock> {
         Arc::clone(&self.shared.consumer_lock)
     }
 
-    /// Releases the inbox lock, so that new values wake the thread `next`. Returns true if work is already queued; no
-    /// thread has been woken for that work.
+    /// Releases the lock that lets one thread at a time take values from this queue, so that new values wake the thread
+    /// `next`. Returns true if work is already queued; no thread has been woken for that work.
     #[must_use]
     pub(crate) fn release(&self, next: Thread) -> bool {
         self.shared.consumer_lock.release(next);
@@ -289,7 +291,7 @@ type Slot<T> = Mutex<Option<(T, usize, Class)>>;
 
 struct InboxState<N> {
     bounds: InboxBounds,
-    /// The number of values that are queued or being queued. Invariant: the ring never holds more than
+    /// The number of values that are queued or being queued. Invariant: the queue's ring buffer never holds more than
     /// `bounds.queued_max` values.
     queued: AtomicUsize,
     /// The number of queued values that come from producers and peers.

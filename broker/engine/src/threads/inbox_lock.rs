@@ -11,11 +11,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering, fence};
 use std::thread::Thread;
 
-/// The consumer lock of an inbox. The owner of the inbox's receiver holds it initially.
+/// The lock that lets only one of a shard's threads at a time take events from the shard's queue. The owner of the
+/// queue's receiver holds it initially.
 #[derive(Debug, Default)]
 pub struct InboxLock {
     is_vacant: AtomicBool,
-    /// True if a thread has been woken to take the lock, so later producers need not wake one.
+    /// True if a shard's thread has already been woken to process newly queued events, so later senders need not wake
+    /// one.
     is_offered: AtomicBool,
     next: Mutex<Option<Thread>>,
 }
@@ -74,7 +76,7 @@ pub fn with_batched_wakes<F: Future>(reader: F) -> impl Future<Output = F::Outpu
 
 thread_local!(static DEFERRED_WAKES: RefCell<Option<Vec<Arc<InboxLock>>>> = const { RefCell::new(None) });
 
-/// A guard that performs the deferred wake-ups, however the poll ends.
+/// A guard that wakes the shards for which a socket's reader queued messages during one poll, however that poll ends.
 struct DeferredWakes {
     outer: Option<Vec<Arc<InboxLock>>>,
 }

@@ -1,9 +1,9 @@
-//! A shard's event loop, and the environment in which its executor performs I/O in production.
+//! A shard's event loop, and the environment in which its executor (its I/O layer) runs in production.
 //!
-//! Each iteration, called a turn, takes a bounded batch from the inbox and reads the clock once. The shard then handles
-//! the executor's results from the previous turn, finished background work, the batch and the due timers. The executor
-//! performs the shard's effects in order, with one write per group and at most one new batch of fsyncs. Finally there
-//! is one write per peer and one wake-up per client socket.
+//! Each iteration, called a turn, takes a bounded batch from the shard's event queue and reads the clock once. The
+//! shard then handles the executor's results from the previous turn, finished background work, the batch and the due
+//! timers. The executor performs the writes and sends that the shard requests in order, with one write per group and at
+//! most one new batch of fsyncs. Finally there is one write per peer and one wake-up per client socket.
 //!
 //! The thread then parks until the next event or deadline, unless the executor has results for the shard.
 
@@ -311,8 +311,8 @@ struct ShardEnvironment<S: PeerSender> {
     peers: S,
     clock: Clock,
     replies: TurnReplies,
-    /// A batch of fsyncs that the shard's thread runs itself, instead of the fsync pool. Its result goes to
-    /// `own_inbox`.
+    /// A batch of fsyncs that the shard's thread runs itself, instead of passing it to the shared fsync threads. Its
+    /// result goes to `own_inbox`.
     own_round: Option<SyncRound<RealDisk>>,
     own_inbox: Arc<Shards>,
     /// The time at which the last batch of fsyncs started.

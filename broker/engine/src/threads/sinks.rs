@@ -30,8 +30,8 @@ pub enum ReplySink {
         /// The connection's id for the request.
         tag: u64,
     },
-    /// A response channel that also holds the request's permits for the broker's limits on in-flight data. The permits
-    /// are released when the response is sent, whether or not the client reads it.
+    /// A response channel that also counts its request against the broker's limits on in-flight data. The request stops
+    /// counting when the response is sent, whether or not the client reads it.
     Holding(Box<ReplySink>, Permits),
     /// A response channel for one partition of a fetch, with that partition's share of the response's size limit.
     Sharing(Box<ReplySink>, FetchShare),

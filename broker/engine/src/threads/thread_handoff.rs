@@ -19,7 +19,7 @@ pub(crate) trait Turns: Send {
     /// Runs one or more iterations of the event loop.
     fn turns(&mut self) -> NextStep<Self::BlockingJob>;
 
-    /// Releases the inbox lock, like [`super::inbox::Receiver::release`].
+    /// Lets the shard's other thread take events from the shard's queue, like [`super::inbox::Receiver::release`].
     fn release(&self, next: Thread) -> bool;
 }
 
@@ -56,7 +56,8 @@ pub(crate) fn run<T: Turns>(turns: T, seat: &InboxLock) -> io::Result<T> {
 }
 
 struct ThreadHandoff<'a, T> {
-    /// The shared state, locked by the thread that holds the inbox lock.
+    /// The state that a shard's two threads share. It is locked by whichever thread is currently running the event
+    /// loop.
     state: Mutex<HandoffState<T>>,
     inbox_lock: &'a InboxLock,
     has_ended: AtomicBool,
@@ -83,7 +84,8 @@ impl<T: Turns> ThreadHandoff<'_, T> {
         }
     }
 
-    /// Runs the event loop, releases the inbox lock, and then sleeps or runs a blocking job.
+    /// Runs the shard's event loop, makes it available to the shard's other thread, and then sleeps or runs a job that
+    /// blocks on the disk.
     fn run_turns(&self, own: usize, other: &Thread) {
         let mut baton = self.state.lock();
         match baton.turns.turns() {

@@ -24,8 +24,9 @@ const REPLY: &str = "reply";
 /// How long a produce request's trace stays open after the response, to record the fsyncs of followers that were slower
 /// than the majority.
 const STRAGGLER_WAIT: Duration = Duration::from_secs(1);
-/// The maximum number of batches that one shard traces at once. The limit is needed because each traced batch is
-/// compared with everything that the shard handles. Traces beyond the limit end at the `QUEUE` stage.
+/// The maximum number of produced batches for which one shard records latency traces at once. The limit bounds the cost
+/// of tracing, because every event that the shard handles is matched against each traced batch. A further batch's trace
+/// shows only its wait in the shard's event queue.
 const FOLLOWED_MAX: usize = 32;
 
 #[derive(Default)]
@@ -35,7 +36,8 @@ struct FollowedBatch {
     trace: Arc<Trace>,
     request: RequestId,
     group: GroupId,
-    /// The batch's bytes. Their memory address identifies the batch's log entry among the shard's effects.
+    /// The bytes of a traced batch. The tracer recognises the write that appends the batch to the log by the memory
+    /// address of these bytes.
     payload: Bytes,
     index: Option<Index>,
     give_up_at: Monotonic,

@@ -22,8 +22,9 @@ impl NodeView {
         self.is_current.send_replace(true);
     }
 
-    /// Waits until the metadata has caught up after startup, or the catch-up has timed out. Without this wait, a topic
-    /// created while the broker was down would be unknown, and a consumer that subscribes by pattern would drop it.
+    /// Waits until this broker has applied the metadata that was committed before its start, or has given up waiting
+    /// for it. Without this wait, a topic created while the broker was down would be unknown, and a consumer that
+    /// subscribes by pattern would drop it.
     pub async fn current(&self) {
         // The sender lives as long as this view.
         let _ = self.is_current.subscribe().wait_for(|is_current| *is_current).await;

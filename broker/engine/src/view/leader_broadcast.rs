@@ -1,9 +1,9 @@
 //! Broadcasts this broker's leaderships and their in-sync replicas, so that any broker can answer a client's metadata
-//! request. It also broadcasts the closed replicas and the applied metadata index, which the controller waits for
-//! before it acknowledges a change.
+//! request. It also broadcasts which of this broker's replicas are offline, and how far it has applied the metadata.
+//! The controller waits for the latter before it acknowledges a change.
 //!
 //! A leader announces itself to every peer, and again when its leadership or in-sync replicas change. Followers learn
-//! the leader from Raft, but not the in-sync replicas. Brokers without an open replica learn both only from these
+//! the leader from Raft, but not the in-sync replicas. Brokers without a running replica learn both only from these
 //! announcements.
 //!
 //! A peer that reconnects gets every announcement again. It also gets the known state of partitions whose leader is
@@ -47,9 +47,10 @@ struct Announced {
 }
 
 struct AnnouncedPeer {
-    /// The peer's connection epoch (which changes whenever it reconnects) when this information was sent.
+    /// A number that changes whenever the peer reconnects, as it was when this broker last sent the peer its
+    /// leaderships.
     epoch: u64,
-    /// The sequence number of the last local leadership change that was sent to the peer.
+    /// The sequence number of the last change of this broker's leaderships that was sent to the peer.
     through: u64,
     /// The Raft groups that other brokers lead, and whose leader and in-sync replicas must still be sent to this peer.
     of_others: Vec<GroupId>,
@@ -88,9 +89,9 @@ impl Announced {
         all
     }
 
-    /// Schedules telling newly connected peers which Raft groups the unreachable broker `gone` was leading. This covers
-    /// the peers that connected after `gone`'s last connection, numbered `visit`, because `gone` may never have told
-    /// them itself.
+    /// Schedules telling newly connected peers which Raft groups the unreachable broker `gone` was leading. Connections
+    /// are numbered in order, and `visit` is the last one of `gone`. Peers that connected later need this message,
+    /// because `gone` may never have told them itself.
     fn forward_leaderships(&mut self, view: &NodeView, gone: NodeId, visit: u64) {
         let later = self.peers.values_mut().filter(|told| told.epoch > visit);
         let leaderships = view.leaderships();

@@ -250,7 +250,7 @@ mod tests {
         LeaderAnnouncement { term: Term(term), leader: leader.map(NodeId), in_sync }
     }
 
-    /// Returns the reported term, leader and in-sync replicas.
+    /// Returns the term, leader and in-sync replicas that this broker would report to clients.
     fn told(known: &Leaderships) -> (u64, Option<u32>, Vec<u32>) {
         let leader = known.leader(GROUP).unwrap();
         let in_sync = known.in_sync(GROUP).unwrap_or_default();

@@ -141,11 +141,12 @@ struct WindowControl {
     taken: u64,
     /// The waiting requests, at most one per connection.
     waiting: BTreeMap<Rank, Arc<Notify>>,
-    /// The fair-queueing clock: the virtual finish time of the last request that was admitted.
+    /// The virtual clock with which waiting produce requests are ordered fairly between connections. It holds the
+    /// virtual finish time of the last request that was allowed to proceed.
     served: u64,
     arrivals: u64,
-    /// True if a request has had to wait since the last batch of fsyncs. The limit on uncommitted bytes is raised only
-    /// if requests actually reach it.
+    /// True if a produce request has had to wait for the broker's limit on uncommitted bytes since the last batch of
+    /// fsyncs. The limit is raised only if requests actually reach it.
     was_full: bool,
     /// The number of running batches of fsyncs, over all shards, that cover at least `LARGE_ROUND_BYTES`.
     large_rounds: usize,
@@ -230,8 +231,8 @@ mod tests {
     const MIB: u64 = 1 << 20;
     const NOW: Monotonic = Monotonic(1);
 
-    /// Simulates producers that keep the window full. Returns the longest fsync time and the lowest rate in MiB/s once
-    /// the window's size has settled.
+    /// Simulates producers that always use up the limit on uncommitted bytes. Returns the longest fsync time and the
+    /// lowest rate in MiB/s once that limit has stopped changing.
     fn settled(mut control: WindowControl, sync_ms: u64, mib_a_second: u64) -> (Duration, f64) {
         let sync = Duration::from_millis(sync_ms);
         control.round_done(NOW, 0, sync);

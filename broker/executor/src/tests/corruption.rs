@@ -1,4 +1,5 @@
-//! Tests of data that is corrupted or lost while the process runs. It is never served, and only its replica is closed.
+//! Tests of data that is corrupted or lost while the process runs. It is never served, and only the affected replica
+//! goes offline.
 
 use super::*;
 use crate::payload::OutReply;

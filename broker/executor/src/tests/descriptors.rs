@@ -210,7 +210,8 @@ fn idle_log_is_truncated_without_a_free_descriptor() {
     assert!(machine.world.failed.is_empty());
 }
 
-/// Found by simulator seed 1009649: the first truncation used the spare descriptor, and no new spare could be opened.
+/// Regression test for simulator seed 1009649. A shard reserves one file descriptor for truncations. The first
+/// truncation used it, and no new one could be reserved.
 #[test]
 fn later_truncations_take_descriptors_from_other_logs() {
     let (mut machine, groups) = three_idle_logs();

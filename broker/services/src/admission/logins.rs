@@ -60,8 +60,8 @@ pub(crate) struct Logins {
     key: hmac::Key,
     queues: LoginQueues,
     hash_permits: Arc<Semaphore>,
-    /// A cache of passwords that were already verified. Each item is a keyed hash of a password and the credential that
-    /// it matched.
+    /// A cache of passwords that were already verified, which avoids repeating the slow password hashing. Each item is
+    /// a keyed hash of a password and the credential that it matched.
     verified: Mutex<HashSet<Vec<u8>>>,
     pub(crate) accepted: Count,
     pub(crate) failed: Count,
@@ -287,9 +287,9 @@ impl Admission {
         })
     }
 
-    /// Encodes a ticket, the token that replaces the password after a login. It holds a signature, the issue time, the
-    /// SCRAM mechanism and the user. The signature also covers the stored credential, so a password change invalidates
-    /// the ticket.
+    /// Encodes a ticket, the token that a client sends in place of its password after a login. It holds a signature,
+    /// the issue time, the SCRAM mechanism and the user. The signature also covers the stored credential, so a password
+    /// change invalidates the ticket.
     fn ticket_of(
         &self,
         UserCredential { key: (user, mechanism), credential }: &UserCredential,

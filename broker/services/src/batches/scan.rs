@@ -57,8 +57,8 @@ impl<'a> ScanBudget<'a> {
         Ok(())
     }
 
-    /// Scans a small batch on the calling thread. Returns `None` if the batch must be scanned on the validation thread
-    /// pool.
+    /// Validates the records of a small batch on the calling thread. Returns `None` if the batch must be validated on a
+    /// separate thread pool instead.
     fn scan_inline<V: RecordVisitor>(&mut self, batch: &[u8], visitor: &V) -> Option<(V, Scanned)> {
         if batch.len() > INLINE_BATCH_BYTES_MAX || self.inline_bytes_left < INLINE_SETUP_BYTES {
             return None;

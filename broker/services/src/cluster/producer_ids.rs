@@ -64,7 +64,8 @@ impl ProducerIds {
         }
     }
 
-    /// Requests a spare block, unless there is one or a request is already running.
+    /// Requests the next block of producer ids from the controller in advance, unless this broker already has one or is
+    /// requesting one.
     pub(super) async fn stock(
         &self,
         ask: impl Future<Output = Result<Range<u64>, Refused>>,

@@ -17,7 +17,8 @@ use std::ops::Range;
 pub struct Excerpt {
     /// The range from the first offset that was read to the end of the partition.
     pub offsets: Range<u64>,
-    /// The number of the answer's batches that belong to this partition.
+    /// The number of record batches in the response that belong to this partition. One response carries the batches of
+    /// several partitions.
     pub batches: usize,
 }
 

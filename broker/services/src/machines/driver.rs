@@ -30,7 +30,7 @@ pub(crate) struct MachineDriver<M: Machine> {
     name: &'static str,
     /// A receiver that wakes when the metadata, a leader or a peer's liveness changes.
     changes: watch::Receiver<u64>,
-    /// The cluster's topics as last reported to the runtime.
+    /// The cluster's topics as last reported to the state machine.
     topics: Topics,
     /// True if the metadata may have changed since `topics` was updated.
     is_behind: bool,
@@ -39,7 +39,7 @@ pub(crate) struct MachineDriver<M: Machine> {
     inbox: mpsc::Receiver<QueuedRequest<M>>,
     waiting: HashMap<RequestId, oneshot::Sender<M::Answer>>,
     next_request: u64,
-    /// The pending reply to the latest log request.
+    /// The pending reply to the state machine's latest request to read or append to its partition's log.
     log: Option<oneshot::Receiver<OutReply>>,
     /// The pending reply to [`LogRequest::Confirm`], which runs concurrently with other requests to the log.
     confirmation: Option<oneshot::Receiver<OutReply>>,
@@ -209,7 +209,7 @@ impl<M: Machine> MachineDriver<M> {
         }
     }
 
-    /// Reports changed topics to the runtime, but only once this broker's list of topics is complete.
+    /// Reports changed topics to the state machine, but only once this broker's list of topics is complete.
     fn refresh_topics(&mut self) {
         self.is_behind |= self.changes.has_changed().unwrap_or_default();
         if !self.is_behind || self.links.view.may_lack_topics(self.links.own) {

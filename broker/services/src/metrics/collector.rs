@@ -12,8 +12,8 @@ use raftline_raft::types::Role;
 use raftline_shard::types::ShardAlarm;
 use std::collections::BTreeMap;
 
-/// The label of the metric series that sums all topics or consumer groups without their own series. No topic can have
-/// this name.
+/// The label value of the metric series that sums all topics or consumer groups that are not busy enough to get a
+/// series of their own. No topic can have this name.
 pub(super) const OTHERS: &str = "(others)";
 
 /// The number of partitions whose followers get their own metric series. The partitions with the most replication lag

@@ -15,7 +15,8 @@ pub(super) struct TrafficShares {
 }
 
 impl TrafficShares {
-    /// Returns the counters of the `count` topics with the most bytes, and the aggregate counters of the others.
+    /// Returns the traffic counters of the `count` topics with the most bytes, and the summed counters of all other
+    /// topics.
     pub(super) fn of(
         &mut self,
         now: BTreeMap<TopicId, Volume>,

@@ -150,7 +150,7 @@ fn is_enough(reads: &[&mut PartitionFetch], enough: FetchLimits) -> bool {
     reads.is_empty() || reads.iter().any(|read| read.is_refused()) || bytes() >= enough.bytes_min
 }
 
-/// The remaining size of the response, which partitions use up in request order.
+/// The bytes that a fetch response may still hold. Partitions use them up in request order.
 struct AnswerBytes {
     left: u64,
     /// True until the first batch is added to the response. That batch is returned even if it exceeds the size limit,

@@ -33,9 +33,8 @@ pub fn find_anywhere(
     })
 }
 
-/// Returns the schema context (namespace) in which to look up `id`, for a client that names `subject`, and whether a
-/// matching context was found. None is found if the subject has no context prefix, and no context has a subject of that
-/// name that uses this id.
+/// Returns the schema context (namespace) in which to look up the schema `id` for a client that names `subject`. The
+/// flag is false if the subject has no context prefix, and no context has a subject of that name that uses this id.
 pub fn context_of_id<'s>(schemas: &'s Schemas, subject: Option<&'s str>, id: SchemaId) -> (&'s str, bool) {
     let subject = normal_name(subject.unwrap_or_default());
     let within = context_of(subject);

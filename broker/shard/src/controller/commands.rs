@@ -75,7 +75,8 @@ impl Controller {
         }
     }
 
-    /// Sends a reply that changes no metadata, once a majority has confirmed this leader.
+    /// Answers a command that changes no metadata, once a majority has confirmed that this replica is still the
+    /// controller.
     fn answer_once_confirmed<P>(
         &mut self,
         request: RequestId,
@@ -170,8 +171,8 @@ impl Controller {
         }
     }
 
-    /// Periodically unblocks the rebuilds of replicas that are waiting for a broker that is down. The broker must have
-    /// been down at two consecutive checks.
+    /// Periodically drops brokers that are down from the reassignments that are adding them, if they keep a lost or
+    /// corrupt replica from being rebuilt. A broker must have been down at two consecutive checks.
     pub fn unblock_rebuilds<P>(&mut self, context: &mut Context<'_, '_, P>) {
         let Some(image) = self.planned.as_ref().filter(|image| image.feature_level >= ADDING_REPLICAS_LEVEL)
         else {

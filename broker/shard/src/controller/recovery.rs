@@ -85,8 +85,8 @@ pub(super) fn next_epoch(image: &MetadataImage, term: Term) -> Result<Term, Cont
     Ok(Term(term.0 + RECOVERY_TERMS))
 }
 
-/// Checks that `lost` lists exactly the brokers that are down. If an unlisted broker returned later, it might hold
-/// metadata that the recovery discards.
+/// Checks, before an unsafe recovery of the metadata group, that `lost` lists exactly the brokers that are down. If an
+/// unlisted broker returned later, it might hold metadata that the recovery discards.
 ///
 /// Each listed disk must appear in this replica's committed metadata, or in `whole`, which also includes the
 /// uncommitted entries. Both are needed because the operator chose the list from the committed metadata, which may be

@@ -26,7 +26,8 @@ pub(super) struct Snapshots {
     last: Option<Index>,
     /// The first entry of the second most recent snapshot. The log is kept from this entry on.
     kept: Option<Index>,
-    /// The snapshot that is being read: the id of its first entry, and its parts so far.
+    /// The metadata snapshot whose parts are currently being applied from the log: the id of its first entry, and its
+    /// parts so far.
     reading: Option<(EntryId, Vec<SnapshotPart>)>,
     /// The estimated cost of replaying the metadata changes since the latest complete snapshot, in units of about one
     /// ordinary change; see [`weight`].

@@ -141,14 +141,15 @@ impl<'a, 't, P> Context<'a, 't, P> {
         }
     }
 
-    /// Sets whether followers acknowledge entries before their fsync as well as after it.
+    /// Sets whether this replica, as the leader, asks its followers to acknowledge entries before their fsync as well
+    /// as after it.
     pub fn want_acks(&mut self, wanted: AckWanted) {
         if let Stage::Open(raft) = &mut self.group.stage {
             raft.set_ack_wanted(wanted);
         }
     }
 
-    /// Hides the records below `offset`, which a committed command has deleted.
+    /// Hides the records below `offset` from readers, because a committed log entry has ordered their deletion.
     pub fn trim_to(&mut self, offset: Offset) {
         self.group.tail.trim_to(offset);
     }

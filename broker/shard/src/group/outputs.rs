@@ -32,7 +32,8 @@ pub(crate) enum KindNotice {
     Committed(Index),
     /// A majority holds the entries through this index in memory.
     Received(Index),
-    /// A majority confirmed that this replica still leads, in the leadership check with this number.
+    /// A majority confirmed that this replica still leads. The leader numbers its requests for such a confirmation, and
+    /// this is the confirmed request's number.
     Confirmed(Round),
     /// This replica gained or lost leadership, or leads in a new term.
     Leadership { leader: Option<NodeId>, leads: Option<Term> },
@@ -262,8 +263,9 @@ impl Group {
         KindNotice::None
     }
 
-    /// Returns true if this follower must stop replicating records, because its disk is nearly full. The broker
-    /// reserves some free disk space, and keeps the last half of that reserve for metadata and Raft votes.
+    /// Returns true if this follower must stop replicating records, because its disk is nearly full. The broker tries
+    /// to keep a configured amount of disk space free, and only metadata and Raft votes may use the last half of that
+    /// amount.
     ///
     /// The follower keeps replicating if the leader's disk is full too. Such a leader accepts no new records. Its
     /// remaining records must commit, or neither a retention command nor a new leader's first entry could commit after
@@ -276,7 +278,7 @@ impl Group {
                 .is_some_and(|leader| turn.peers.has_disk_space(leader))
     }
 
-    /// Drops the entries after `last`, which the disk rejected. They were never durable and never sent.
+    /// Forgets the entries after `last`, which could not be written to disk. They were never durable and never sent.
     pub fn roll_back(&mut self, last: EntryId, next_offset: Offset) -> Vec<TailEntry> {
         match &self.stage {
             Stage::Open(_) => self.tail.roll_back(last, next_offset),

@@ -30,7 +30,8 @@ enum Reader {
 enum Awaited {
     /// The read waits until a leader is known, which can then be asked for its commit index.
     Leader,
-    /// The read waits for the leader of this term to answer the ReadIndex request with this id.
+    /// The read is on a follower or learner, and waits for the leader of this term to answer the ReadIndex request with
+    /// this id.
     Answer(Term, u64),
     /// The read waits for a majority to confirm this replica as the term's leader.
     Majority(Term, Round),
@@ -59,14 +60,16 @@ impl Group {
         turn.effects.push(Effect::Reply { request, reply: Reply::Assured(outcome) });
     }
 
-    /// Handles another replica's ReadIndex request.
+    /// Handles, on the leader, a follower's request for the commit index (ReadIndex), which that follower needs for a
+    /// linearizable read.
     pub fn on_read_index<P>(&mut self, node: NodeId, ticket: u64, turn: &Turn<'_, P>) {
         if self.leading.is_some() && self.barriers.len() < PARKED_QUERIES_MAX {
             self.wait(Reader::Replica { node, ticket }, turn);
         }
     }
 
-    /// Handles the leader's ReadIndex response.
+    /// Handles, on a follower, the leader's answer to a ReadIndex request. It holds the commit index that the waiting
+    /// reads must reach.
     pub fn on_read_index_reply(&mut self, ticket: u64, commit: Index) {
         for barrier in &mut self.barriers {
             if matches!(barrier.awaits, Awaited::Answer(_, asked) if asked == ticket) {
@@ -80,8 +83,8 @@ impl Group {
         self.barriers.push(Barrier { reader, awaits: Awaited::Leader, deadline });
     }
 
-    /// Asks a majority to confirm this leader, for the reads that are new or whose earlier check belongs to a past
-    /// term. Must run before Raft sends its queued messages.
+    /// Asks a majority to confirm that this replica still leads, for the linearizable reads that are new or that last
+    /// asked in an earlier term. Must run before Raft sends its queued messages.
     pub fn confirm_reads<P>(&mut self, turn: &mut Turn<'_, P>) {
         let Stage::Open(raft) = &mut self.stage else { return };
         let term = raft.term();
@@ -106,7 +109,8 @@ impl Group {
         }
     }
 
-    /// Answers the reads that may proceed, and fails those that timed out.
+    /// Answers the linearizable reads for which this replica is now known to be up to date, and fails those that timed
+    /// out.
     pub fn answer_reads<P>(&mut self, turn: &mut Turn<'_, P>) {
         let Stage::Open(raft) = &self.stage else { return };
         let (group, applied) = (self.id, self.tail.applied());

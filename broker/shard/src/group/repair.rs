@@ -18,17 +18,18 @@ use raftline_proto::time::Monotonic;
 /// The progress of a corrupt replica's repair.
 #[derive(Debug)]
 pub(super) struct RepairProgress {
-    /// The damaged range that is requested from the other replicas.
+    /// The range of entries that is corrupt in this replica's log, and that it requests from the other replicas.
     range: Option<EntryRange>,
-    /// The id of the ReadIndex requests with which this repair checks that the other replicas form a majority.
+    /// The id of the ReadIndex requests that a corrupt metadata replica sends. An answer proves that the other replicas
+    /// form a majority, so that this replica may discard its log.
     ticket: u64,
-    /// The number of times that the range has been requested.
+    /// How often this replica has asked another replica for the entries that are corrupt in its own log.
     asked: u32,
-    /// True if a leader confirmed that the other replicas form a majority, and the confirmation arrived while a repair
-    /// step was still running on disk.
+    /// True if a leader confirmed that the other replicas form a majority without this corrupt one, while a step of the
+    /// repair was still running on disk.
     has_majority: bool,
-    /// When to send the repair's next request. `None` while a repair step is running on disk, or if there is nothing to
-    /// request.
+    /// When this corrupt replica next asks another replica for help. `None` while a repair step is running on disk, or
+    /// if there is nothing to request.
     pub(super) due: Option<Monotonic>,
 }
 
@@ -40,7 +41,8 @@ impl RepairProgress {
         Self { range: None, ticket, asked: 0, has_majority: false, due: None }
     }
 
-    /// Returns whether requests for the damaged range have failed so often that the whole replica should be rebuilt.
+    /// Returns whether this replica has failed so often to fetch its corrupt entries from other replicas that the whole
+    /// replica should be rebuilt.
     pub(super) const fn is_exhausted(&self) -> bool {
         self.asked > RANGE_REQUESTS_MAX
     }
@@ -77,7 +79,8 @@ impl Group {
         }
     }
 
-    /// Handles another replica's response to a request for the damaged range of entries.
+    /// Handles, on a corrupt replica, another replica's response to its request for intact copies of the corrupt
+    /// entries.
     pub fn on_range<P>(&mut self, range: EntryRange, entries: Option<P>, turn: &mut Turn<'_, P>) {
         if self.awaits(|healing| healing.range == Some(range)) {
             match entries {
@@ -108,13 +111,14 @@ impl Group {
         }
     }
 
-    /// Returns whether the repair was waiting for this response, and ends the wait if so.
+    /// Returns whether this corrupt replica's repair is waiting for the response that `has_asked` describes, and ends
+    /// the wait if so.
     fn awaits(&mut self, has_asked: impl Fn(&RepairProgress) -> bool) -> bool {
         self.repair_progress().is_some_and(|healing| has_asked(healing) && healing.due.take().is_some())
     }
 
-    /// Sends the repair requests that are due. After a completed repair, tells the other replicas that this replica is
-    /// back online.
+    /// Sends a corrupt replica's requests to the other replicas when they are due. After a completed repair, tells the
+    /// other replicas that this replica is back online.
     pub fn tick_repair<P>(&mut self, turn: &mut Turn<'_, P>) {
         let (now, wait) = (turn.now.monotonic, turn.config.timings.election_max);
         if let Stage::Open(raft) = &self.stage
@@ -163,5 +167,6 @@ fn send<P>(group: GroupId, nodes: &[NodeId], message: SideMessage, turn: &mut Tu
 /// The number of requests for a damaged range of entries before the whole replica is rebuilt. With three replicas, each
 /// of the other two is asked twice.
 const RANGE_REQUESTS_MAX: u32 = 4;
-/// The longest pause between two repair requests, in election timeouts.
+/// The longest pause, in election timeouts, between two requests in which a corrupt replica asks other replicas for
+/// intact entries.
 const WAITS_MAX: u32 = 10;

@@ -26,15 +26,17 @@ pub(super) struct Shipment {
     term: Term,
     previous: Index,
     phase: ShipmentPhase,
-    /// The segments to copy, in log order, as the executor last listed them.
+    /// The segment files that the leader is copying to the follower, in log order, as they were last listed on disk.
     segments: Vec<SegmentProgress>,
-    /// The number of times that the follower rejected a chunk, or a segment changed while it was being copied.
+    /// How often the leader's copying of segment files has failed, because the follower rejected a chunk or a segment
+    /// changed.
     failures: u32,
-    /// The number of consecutive times that the follower did not answer in time.
+    /// How often in a row the follower did not answer in time, while the leader was copying segment files to it.
     timeouts: u32,
-    /// When to resend the unanswered messages.
+    /// When the leader resends the messages about copied segment files that the follower has not answered.
     resend_at: Option<Monotonic>,
-    /// The time at which to try sending again, after the rate limit on catching up delayed a chunk.
+    /// When the leader next tries to send a chunk of a segment file, after its rate limit for lagging followers delayed
+    /// one.
     paced_until: Option<Monotonic>,
 }
 
@@ -59,7 +61,8 @@ impl Shipment {
         self.resend_at.into_iter().chain(self.paced_until).min()
     }
 
-    /// Sends the messages that are due, and returns the number of chunk bytes sent.
+    /// Sends the follower the next chunks of segment files, or other messages of the copying that are due. Returns the
+    /// number of chunk bytes sent.
     fn advance<P>(
         &mut self,
         (group, committed): (GroupId, Index),
@@ -157,8 +160,8 @@ impl Group {
         self.shipments.iter().map(|shipment| shipment.to)
     }
 
-    /// Sends the next chunks of all segment files that are being copied. Followers in `paced` are subject to the
-    /// catch-up rate limit. Returns the bytes sent to each follower.
+    /// Sends, on the leader, the next chunks of all segment files that it is copying to followers. Followers in `paced`
+    /// are subject to the rate limit for lagging replicas. Returns the bytes sent to each follower.
     pub fn ship<P>(&mut self, paced: &[NodeId], turn: &mut Turn<'_, P>) -> Vec<(NodeId, u64)> {
         let Stage::Open(raft) = &self.stage else { return Vec::new() };
         let previous = raft.start().previous.index;

@@ -100,8 +100,8 @@ impl<'a> RaftStatus<'a> {
         self.raft.membership().is_voter(node)
     }
 
-    /// Returns whether this replica is still joining: it does not count towards a majority yet, even if the membership
-    /// lists it as a voter.
+    /// Returns whether this replica rejoined its Raft group without its earlier state and has not caught up yet. It
+    /// then does not count towards a majority, even if the membership lists it as a voter.
     pub fn is_joining(&self) -> bool {
         self.raft.hard_state().joining
     }

@@ -16,8 +16,8 @@ use raftline_raft::types::LogStart;
 #[derive(Debug, Default)]
 pub(crate) struct Tail {
     start: LogStart,
-    /// Records below this offset were deleted by a command. They are hidden from readers even if they are still on
-    /// disk.
+    /// Records below this offset were deleted by retention or on request. They are hidden from readers even if they are
+    /// still on disk.
     trimmed_to: Offset,
     last: EntryId,
     applied: Index,
@@ -162,7 +162,7 @@ impl Tail {
         dropped
     }
 
-    /// Removes the entries after `last`, which the disk rejected. The log now ends at `next_offset`.
+    /// Removes the entries after `last`, which could not be written to disk. The log now ends at `next_offset`.
     pub fn roll_back(&mut self, last: EntryId, next_offset: Offset) -> Vec<TailEntry> {
         let dropped = self.truncate(last.index.next());
         self.last = last;
@@ -178,7 +178,7 @@ impl Tail {
         }
     }
 
-    /// Hides the records below `offset`, which a committed command has deleted.
+    /// Hides the records below `offset` from readers, because a committed log entry has ordered their deletion.
     pub fn trim_to(&mut self, offset: Offset) {
         self.trimmed_to = self.trimmed_to.max(offset);
     }

@@ -54,8 +54,8 @@ impl Partition {
         !self.in_sync.has(node) && status.is_majority(|voter| self.in_sync.has(voter))
     }
 
-    /// Reports the committed bytes and the commit latency to the catch-up rate limiter. The leader calls this after
-    /// each batch of events.
+    /// Reports the committed bytes and the commit latency to the rate limiter that slows down lagging replicas. The
+    /// leader calls this after each batch of events.
     pub fn update_pacer(&mut self, pacer: &mut Pacer, status: &RaftStatus<'_>, now: Monotonic) {
         let CatchUp { timed, committed_bytes, copies } = &mut self.catch_up;
         if let Some((_, since)) = timed.take_if(|(index, _)| *index <= status.commit) {

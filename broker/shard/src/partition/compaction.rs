@@ -22,9 +22,9 @@ use raftline_proto::time::{Monotonic, Now};
 /// A partition's compaction state.
 #[derive(Debug, Default)]
 pub(crate) struct Compaction {
-    /// The last compaction command that this replica has seen committed.
+    /// The last committed log entry in which a leader ordered all replicas to compact.
     ordered: Option<CompactionOrder>,
-    /// The bounds with which this replica's log was last compacted, or `None` if they are unknown.
+    /// How far this replica's log was last compacted and which tombstones were removed, or `None` if that is unknown.
     done: Option<CompactionRule>,
     work: JobState,
     /// The delay that was used after the latest failed compaction job. A success resets it to `None`.
@@ -33,7 +33,8 @@ pub(crate) struct Compaction {
     /// this replica. Tombstones below a position may be removed once that time is `delete.retention.ms` ago. A restart
     /// resets these times, which only delays the removal.
     points: Marks,
-    /// Samples of when the leader saw each commit index, used for `min.compaction.lag.ms`.
+    /// Samples of when the leader saw each commit index. They tell it which entries are older than
+    /// `min.compaction.lag.ms`.
     ages: Marks,
     /// The partition's `committed_bytes` when the leader last checked whether to compact.
     bytes_seen: Option<u64>,
@@ -62,7 +63,7 @@ enum JobState {
 }
 
 impl Compaction {
-    /// Records a committed compaction command.
+    /// Records a committed log entry in which the leader orders all replicas to compact.
     fn ordered(&mut self, ordered: CompactionOrder, now: Monotonic, tombstones_age: Duration) {
         let CompactionOrder { mut rule, end_offset } = ordered;
         if let Some(before) = self.ordered {
@@ -84,13 +85,14 @@ impl Compaction {
         }
     }
 
-    /// Returns the bounds of the last committed compaction command: how far to compact, and which tombstones to remove.
+    /// Returns how far to compact and which tombstones to remove, according to the leader's last committed order to
+    /// compact.
     pub fn rule(&self) -> CompactionRule {
         self.ordered.unwrap_or_default().rule
     }
 
-    /// Returns whether this replica is known to have removed every tombstone that the last compaction command marked as
-    /// expired.
+    /// Returns whether this replica is known to have removed every tombstone that the leader's last order to compact
+    /// marked as expired.
     pub fn has_dropped_tombstones(&self) -> bool {
         self.done.map_or(Offset::ZERO, |done| done.tombstones_before) >= self.rule().tombstones_before
     }
@@ -160,7 +162,7 @@ impl Partition {
         }
     }
 
-    /// Starts the compaction that the last committed command orders, if this replica can run it now.
+    /// Starts the compaction that the leader last ordered through the log, if this replica can run it now.
     pub fn compact_if_ready<P>(&mut self, context: &mut Context<'_, '_, P>) {
         let Some(status) = context.status() else { return };
         let durable = status.durable;
@@ -211,7 +213,7 @@ impl Partition {
         context.effect(Effect::Survey { group });
     }
 
-    /// Decides whether and how far to compact, and proposes the command.
+    /// Decides, on the leader, whether and how far to compact. Proposes a log entry that orders all replicas to do so.
     pub fn surveyed<P>(&mut self, facts: &CompactionFacts, context: &mut Context<'_, '_, P>) {
         let Some(status) = context.status().filter(|status| status.leads()) else { return };
         if context.admission().draining || !self.settings.cleanup.compacts() {

@@ -86,7 +86,7 @@ impl Partition {
         Ok(offset)
     }
 
-    /// Applies the committed command at `index`, which deletes the records below `offset`.
+    /// Applies the committed log entry at `index`, which orders the deletion of the records below `offset`.
     pub fn trim<P>(
         &mut self,
         (offset, reason): (Offset, TrimReason),
@@ -132,7 +132,7 @@ impl Partition {
         }
     }
 
-    /// Fails the deletions whose entry is at `from` or later.
+    /// Fails the DeleteRecords requests that wait for the log entry at index `from` or a later one to commit.
     pub fn refuse_deletions_from<P>(&mut self, from: Index, why: &DeleteError, effects: &mut Vec<Effect<P>>) {
         for parked in self.deletions.take_from(from) {
             effects.push(answer(parked.request, Err(why.clone())));

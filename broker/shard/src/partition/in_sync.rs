@@ -22,9 +22,9 @@ pub(crate) struct InSync {
     /// The term in which this in-sync state was recorded, and the time of the first in-sync check in that term.
     since: Option<(Term, Monotonic)>,
     followers: Vec<(NodeId, Follower)>,
-    /// The in-sync set last reported in this term.
+    /// The in-sync replicas that this leader last reported in this term.
     reported: Option<Vec<NodeId>>,
-    /// The last reported lag of each lagging follower, in entries.
+    /// The lag of each lagging follower, in entries, as this leader last reported it for the metrics.
     behind: Option<Vec<(NodeId, u64)>>,
 }
 

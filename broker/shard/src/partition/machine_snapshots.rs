@@ -16,7 +16,7 @@ use raftline_proto::time::Timestamp;
 /// The positions of the committed snapshot parts.
 #[derive(Debug, Default)]
 pub(crate) struct MachineSnapshots {
-    /// The parts of the last complete snapshot.
+    /// The indexes of the log entries that hold the parts of the state machine's last complete snapshot.
     last: Vec<Index>,
     /// The entries that hold the parts committed so far of a snapshot that is not complete yet.
     reading: Vec<EntryId>,

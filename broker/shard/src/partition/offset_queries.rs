@@ -26,8 +26,8 @@ use raftline_raft::types::Round;
 /// A request that may be answered only after a majority has confirmed that this replica still leads.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum LeaderQuery {
-    /// A fetch that needs the confirmation, because its offset may be out of range, or because the leader does not know
-    /// its commit index yet or cannot reach a majority.
+    /// A fetch that must wait until a majority confirms that this replica still leads. Either its offset may be out of
+    /// range, or the leader does not know its commit index yet or cannot reach a majority.
     Fetch(FetchRequest),
     /// A query for an offset.
     Offset(RequestId, OffsetQuery),
@@ -38,11 +38,13 @@ pub(crate) enum LeaderQuery {
 /// Invariant: `by_request` and `by_deadline` have exactly one item for each item of `waiting`.
 #[derive(Debug, Default)]
 pub(crate) struct ParkedQueries {
-    /// The queries and their deadlines, ordered by the number of the leadership check that each waits for.
+    /// The waiting queries and their deadlines. The leader numbers its requests for a majority to confirm that it still
+    /// leads, and the key starts with the number that each query waits for.
     waiting: BTreeMap<(Round, RequestId), (LeaderQuery, Monotonic)>,
     by_request: BTreeMap<RequestId, Round>,
     by_deadline: BTreeSet<(Monotonic, Round, RequestId)>,
-    /// The number of the latest leadership check that a majority confirmed in the current term.
+    /// The number of this leader's latest request to confirm its leadership that a majority has acknowledged in the
+    /// current term.
     confirmed: Round,
 }
 
@@ -171,14 +173,15 @@ impl Partition {
         self.queries.park(question, round, deadline);
     }
 
-    /// Records that a majority confirmed the leadership checks numbered up to `through`, and answers the queries that
-    /// waited for them.
+    /// Records that a majority has acknowledged this leader's requests to confirm its leadership, up to the request
+    /// numbered `through`. Answers the queries that waited for them.
     pub fn confirmed<P>(&mut self, through: Round, context: &mut Context<'_, '_, P>) {
         self.queries.confirmed = through;
         self.answer_queries(context);
     }
 
-    /// Answers the queries whose leadership check has been confirmed, once the commit index is known.
+    /// Answers the queries for which a majority has confirmed that this replica still leads, once it knows the commit
+    /// index.
     pub fn answer_queries<P>(&mut self, context: &mut Context<'_, '_, P>) {
         let (group, policy) = (context.id(), WaitPolicy::now(context));
         let Ok((status, tail, effects)) = context.read_access() else { return };
@@ -235,8 +238,8 @@ fn offset<P>(group: GroupId, request: RequestId, query: OffsetQuery, term: Term,
 }
 
 impl Partition {
-    /// Forgets which leadership check a majority last confirmed, because the numbering of those checks restarts in each
-    /// term.
+    /// Forgets which request to confirm this leadership a majority last acknowledged, because those requests are
+    /// numbered anew in each term.
     pub fn forget_rounds(&mut self) {
         self.queries.confirmed = Round(0);
     }
@@ -248,7 +251,8 @@ impl Partition {
         }
     }
 
-    /// Ends the wait of a fetch early, failing it with `NotYet`.
+    /// Fails a fetch with `NotYet` if it is still waiting for a majority to confirm this leader, because its client
+    /// wants an answer now.
     pub fn complete_query<P>(&mut self, request: RequestId, effects: &mut Vec<Effect<P>>) {
         if let Some(question) = self.queries.take_request(request) {
             effects.push(question.refuse(FetchError::NotYet));

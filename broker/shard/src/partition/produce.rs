@@ -40,7 +40,7 @@ pub(crate) enum Admission {
 
 impl WriteAdmission {
     /// Adjusts the conditions for accepting a write to the request's sender. State machines such as the group
-    /// coordinator, whose requests set `in_term`, may still write into part of the disk space that is reserved as free.
+    /// coordinator, whose requests set `in_term`, may still write when free disk space is too low for producers.
     fn of(mut self, request: &ProduceRequest) -> Self {
         if request.in_term.is_some() {
             self.disk = self.disk.for_group_coordinators();
@@ -209,7 +209,7 @@ impl Partition {
         self.refuse_produces_from(Index::ZERO, why, effects);
     }
 
-    /// Fails the produces whose entry is at `from` or later.
+    /// Fails the produce requests that wait for the log entry at index `from` or a later one.
     pub fn refuse_produces_from<P>(&mut self, from: Index, why: &ProduceError, effects: &mut Vec<Effect<P>>) {
         for parking in [&mut self.quorum, &mut self.memory, &mut self.leader] {
             for parked in parking.take_from(from) {

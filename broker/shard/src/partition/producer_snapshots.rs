@@ -82,7 +82,8 @@ impl Partition {
         }
     }
 
-    /// Returns the first entry that must be kept to preserve the producer state, if any.
+    /// Returns the first entry that retention must keep so that a restart can rebuild the idempotent producers' state,
+    /// if any.
     pub fn kept_from(&self, tail: &Tail) -> Option<Index> {
         let producers = &self.producers;
         let first = tail.start().previous.index.next();
@@ -103,7 +104,7 @@ impl Partition {
         context.propose(EntryBody::Command(Command::Producers { producers }), None).map(|_| ())
     }
 
-    /// Tracks an appended command, if it is a valid producer snapshot.
+    /// Tracks an appended log entry, if it holds a valid snapshot of the idempotent producers' state.
     pub fn producer_snapshot_appended(&mut self, entry: &TailEntry, command: &Command) {
         let place = SnapshotPosition { index: entry.id.index, offset: entry.base_offset };
         match command {
@@ -127,7 +128,7 @@ impl Partition {
     }
 }
 
-/// Returns whether a snapshot at `index` refers only to earlier entries.
+/// Returns whether a snapshot of the idempotent producers' state, stored at `index`, refers only to earlier entries.
 pub(crate) fn refers_only_to_earlier_entries(producers: &Arc<[ProducerState]>, index: Index) -> bool {
     producers.iter().all(|producer| producer.batches.last().is_some_and(|last| last.entry.index < index))
 }

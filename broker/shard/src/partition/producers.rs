@@ -35,9 +35,9 @@ pub(crate) struct Producers {
     committed: ProducerTable,
     /// Each producer's uncommitted batches, oldest first. Invariant: no queue is empty.
     pending: BTreeMap<ProducerId, VecDeque<Batch>>,
-    /// The position of the last committed snapshot.
+    /// The position in the log of the last committed snapshot of the idempotent producers' state.
     snapshot: Option<SnapshotPosition>,
-    /// Appended, uncommitted snapshots, oldest first.
+    /// The snapshots of the idempotent producers' state that are appended to the log but not committed, oldest first.
     pending_snapshots: VecDeque<Snapshot>,
 }
 
@@ -61,7 +61,7 @@ pub(crate) struct Batch {
     last_sequence: u32,
 }
 
-/// The position of a snapshot in the log.
+/// The position in the log of a snapshot of the idempotent producers' state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SnapshotPosition {
     pub index: Index,
@@ -117,7 +117,7 @@ impl Producers {
         self.pending.entry(stamp.id).or_default().push_back(batch);
     }
 
-    /// Tracks an appended, uncommitted snapshot.
+    /// Tracks a snapshot of the idempotent producers' state that is appended to the log but not committed.
     pub fn producer_snapshot_appended(&mut self, place: SnapshotPosition, producers: &Arc<[ProducerState]>) {
         self.pending_snapshots.push_back(Snapshot { place, producers: Arc::clone(producers) });
     }
@@ -134,7 +134,8 @@ impl Producers {
         }
     }
 
-    /// Forgets the snapshots at `index` and later, which were truncated.
+    /// Forgets the snapshots of the idempotent producers' state at `index` and later, which were truncated from the
+    /// log.
     pub fn producer_snapshot_dropped(&mut self, index: Index) {
         while self.pending_snapshots.back().is_some_and(|snapshot| snapshot.place.index >= index) {
             self.pending_snapshots.pop_back();
@@ -204,17 +205,18 @@ impl Producers {
             && self.pending_snapshots.iter().all(|snapshot| snapshot.producers.is_empty())
     }
 
-    /// Returns the last snapshot in the log, committed or not.
+    /// Returns the position in the log of the last snapshot of the idempotent producers' state, committed or not.
     pub fn last_snapshot(&self) -> Option<SnapshotPosition> {
         self.pending_snapshots.back().map(|snapshot| snapshot.place).or(self.snapshot)
     }
 
-    /// Returns the position of the last committed snapshot.
+    /// Returns the position in the log of the last committed snapshot of the idempotent producers' state.
     pub fn committed_snapshot(&self) -> Option<SnapshotPosition> {
         self.snapshot
     }
 
-    /// Returns whether there is committed producer state. If so, the last committed snapshot must stay in the log.
+    /// Returns whether any idempotent producer has committed state. If so, retention must keep the log's last committed
+    /// snapshot of that state.
     pub fn has_committed(&self) -> bool {
         !self.committed.producers.is_empty()
     }
@@ -250,8 +252,8 @@ impl Producers {
         of_snapshot.chain(committed.into_iter().flatten().copied())
     }
 
-    /// Returns the index through which the last uncommitted producer snapshot already covers the uncommitted batches.
-    /// `settled` includes those batches.
+    /// Returns the index through which the log's last uncommitted snapshot of the producers' state covers uncommitted
+    /// batches. `settled` takes those batches from that snapshot, so they must not be counted again.
     fn settled_through(&self) -> Index {
         self.pending_snapshots.back().map_or(Index::ZERO, |snapshot| snapshot.place.index)
     }
@@ -353,8 +355,8 @@ fn sequence_after(sequence: u32, count: u32) -> u32 {
     sequence.wrapping_add(count) & SEQUENCE_MAX
 }
 
-/// A producer that has not written for this long is omitted from the next snapshot. This is Kafka's default for
-/// `producer.id.expiration.ms`.
+/// An idempotent producer that has not written for this long is forgotten when the leader next writes a snapshot of the
+/// producers' state. This is Kafka's default for `producer.id.expiration.ms`.
 pub(crate) const EXPIRATION: Duration = Duration::from_secs(24 * 3600);
 
 #[cfg(test)]

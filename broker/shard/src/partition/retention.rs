@@ -105,7 +105,8 @@ impl Partition {
         (!empty && (by_age || (by_growth && grown) || again)).then_some(self.retention.due)
     }
 
-    /// Resumes retention after the producer state snapshot that it waited for has committed.
+    /// Resumes removing old segments, which had to wait until a newer snapshot of the idempotent producers' state was
+    /// committed.
     pub fn resume_retention<P>(&mut self, context: &mut Context<'_, '_, P>) {
         self.retain(context);
         self.retention.held = PendingTrim::No;

@@ -30,7 +30,7 @@ pub(crate) enum Drain {
 pub(crate) struct Window {
     /// The time at which the shard gives up on the remaining leadership transfers and lets the shutdown continue.
     limit: Monotonic,
-    /// When the next transfers start.
+    /// When a shard that is shutting down starts its next leadership transfers.
     next: Monotonic,
     /// The groups whose transfer has started and whose new leader is not known yet.
     under_way: Vec<GroupId>,

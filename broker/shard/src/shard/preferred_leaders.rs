@@ -41,7 +41,8 @@ impl PreferredTransfers {
 }
 
 impl Shard {
-    /// Schedules a transfer check, if this broker now leads the partition but is not its preferred leader.
+    /// Schedules a check of whether to transfer a partition's leadership to its preferred leader, if this broker now
+    /// leads the partition in its place.
     pub(crate) fn schedule_preferred_check(&mut self, now: Now, id: GroupId) {
         let Some(after) = self.config.timings.preferred_after else { return };
         let at = now.monotonic + after;
@@ -53,8 +54,8 @@ impl Shard {
         }
     }
 
-    /// Schedules a transfer check after a broker became healthy, because it may be the preferred leader of a partition
-    /// that this broker leads.
+    /// Schedules a check for leaderships to transfer after a broker became healthy, because it may be the preferred
+    /// leader of a partition that this broker leads.
     pub(crate) fn on_broker_healthy(&mut self, now: Now) {
         if let Some(after) = self.config.timings.preferred_after {
             self.preferred_transfers.check_by(now.monotonic + after);

@@ -58,7 +58,8 @@ impl Timers {
         Some(group)
     }
 
-    /// Queues a group whose Raft timer expired at `since`.
+    /// Queues a Raft group whose timer expired at `since`. It must wait because only a limited number of groups may
+    /// start an election or probe a follower per interval.
     pub fn queue(&mut self, group: GroupId, since: Monotonic) {
         self.queued.insert((since, group));
     }

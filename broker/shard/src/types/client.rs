@@ -105,7 +105,7 @@ pub struct LogRead {
     pub fetch: FetchRequest,
     /// The high watermark: nothing at or above it may be served.
     pub up_to: Offset,
-    /// Whether to reply even if fewer than the fetch's `bytes_min` are available.
+    /// Whether to answer the fetch even if fewer than its `bytes_min` are available.
     pub force: bool,
     pub start_offset: Offset,
 }
@@ -365,7 +365,7 @@ pub struct FollowerDescription {
     pub bytes_per_second: u64,
     /// The bytes of entries sent to the follower and not yet acknowledged.
     pub in_flight_bytes: u64,
-    /// Whether the leader is probing for the point where their logs match.
+    /// Whether the leader is still searching for the last entry at which this follower's log matches its own.
     pub is_probed: bool,
     /// The time since which the leader has been waiting for a response from this follower, if it is waiting.
     pub asked_since: Option<Monotonic>,

@@ -116,7 +116,7 @@ pub enum ControllerCommand {
     AllocateProducerIds,
     /// Raises the feature level, if all brokers support the new one.
     RaiseFeatureLevel {
-        /// The new level. Zero means the highest that all brokers support.
+        /// The new feature level. Zero means the highest level that all brokers support.
         level: u32,
     },
     /// Changes schemas, if the subjects that the change was validated against are unchanged.
@@ -137,8 +137,8 @@ pub struct RebuildStep {
     pub id: TopicId,
     pub index: PartitionIndex,
     pub node: NodeId,
-    /// The latest assignment epoch (the partition's reassignment counter) that the broker knows. A report for any epoch
-    /// but the current one is ignored.
+    /// The latest value of the partition's reassignment counter (assignment epoch) that the reporting broker knows. The
+    /// controller ignores the report unless this is the current value.
     pub assignment_epoch: u64,
     pub fate: ReplicaFate,
 }

@@ -34,8 +34,9 @@ pub enum Effect<P> {
         /// The new storage settings.
         config: LogConfig,
     },
-    /// Record on disk that metadata older than this index must be ignored after a restart. The write becomes durable
-    /// with the next batch of fsyncs, and the next start passes the index to [`crate::Shard::found`].
+    /// Record on disk that metadata older than this index must be ignored after a restart, because it could bring back
+    /// a deleted replica. The write becomes durable with the next batch of fsyncs, and the next start passes the index
+    /// to [`crate::Shard::found`].
     Followed { through: Index },
     /// Close the group's log and delete its directory, as the committed metadata requires.
     Delete {
@@ -83,7 +84,7 @@ pub enum Effect<P> {
     /// Discard the log and start a new one.
     Reset {
         group: GroupId,
-        /// Where the new log starts.
+        /// The position at which a follower's new, empty log starts after its old log is discarded.
         start: LogStart,
         /// The membership in force at `start`, or `None` if it is the group's initial one.
         membership: Option<Box<Membership>>,
@@ -151,7 +152,7 @@ pub enum Effect<P> {
         /// The size limit for retention. The oldest segment counts as expired if the log would still exceed this many
         /// bytes without it.
         bytes_max: Option<u64>,
-        /// Segments that hold an entry at or above this index never expire.
+        /// Retention never deletes a segment that holds an entry at or above this index.
         up_to: Index,
     },
     /// Remove whole segments that hold only deleted records. Answer [`Event::Trimmed`] once the removal is durable.
@@ -159,7 +160,7 @@ pub enum Effect<P> {
     /// idempotent producers' state (`kept_from`).
     Trim {
         group: GroupId,
-        /// The bounds of the removal.
+        /// The limits that determine which of the log's oldest segments are removed.
         trim: Trim,
     },
     /// Measure how much of the log is compacted. Answer [`Event::Surveyed`].

@@ -143,7 +143,7 @@ pub enum Event<P> {
         /// The range of entries that was sent, and the outcome.
         replicated: Replicated,
     },
-    /// The disk rejected an append because it is full. The log ends at `last`.
+    /// An append could not be written because the disk is full. The log ends at `last`.
     AppendFailed {
         group: GroupId,
         /// The last entry that the log really holds.
@@ -192,13 +192,15 @@ pub enum Event<P> {
     /// idempotent producers' state (`kept_from`).
     TrimHeld {
         group: GroupId,
-        /// The entry at which the log would start if the producer snapshot did not have to be kept.
+        /// The entry at which the log would start if the last snapshot of the idempotent producers' state did not have
+        /// to be kept.
         up_to: Index,
     },
     /// Answer to [`Effect::VerifyCopies`]: the replicas that remain after the reassignment with this assignment epoch
     /// are intact.
     CopiesVerified { group: GroupId, assignment: u64 },
-    /// The free space on the data directory's disk fell below the configured reserve, or rose above it again.
+    /// The free space on the data directory's disk fell below the amount that the broker must keep free, or rose above
+    /// it again.
     DiskSpace(DiskSpace),
     /// A new metadata image. Shard 0, which runs the metadata group, publishes it to the other shards.
     Image(Arc<MetadataImage>),

@@ -22,7 +22,7 @@ pub enum SideMessage {
     /// Announces that the sender's replica is back online after a repair. An idle leader sends no messages, and would
     /// not notice otherwise.
     Reopened,
-    /// Carries a chunk of one of the leader's segments as its payload.
+    /// A chunk of a segment file that the leader is copying to an empty follower. The payload holds the bytes.
     Chunk(SegmentChunk),
     /// Answers `Chunk` with the number of bytes of that segment file that the follower has stored. Zero means that the
     /// follower refuses the copied files.
@@ -45,14 +45,16 @@ pub struct SegmentChunk {
 /// A step of copying segment files to or from a peer (docs/decisions/0028).
 #[derive(Clone, Debug)]
 pub enum ShipOrder<P> {
-    /// List the sealed segments that hold only entries through this committed index. Answer with `Event::Sealed`.
+    /// On the leader, list the sealed segments that can be copied to the follower: those that hold only entries through
+    /// this committed index. Answer with `Event::Sealed`.
     List { committed: Index },
-    /// Send a [`SideMessage::Chunk`]. If the segment is no longer readable, answer `Event::Sealed` without segments.
+    /// On the leader, send part of a segment file as a [`SideMessage::Chunk`]. If the segment is no longer readable,
+    /// answer `Event::Sealed` without segments.
     Send { chunk: SegmentChunk, bytes_max: u64 },
     /// Finish the copying: send a [`SideMessage::Install`], which tells the follower to replace its log with the copied
     /// segments.
     Conclude { term: Term, range: EntryRange, segments: Vec<SealedSegment> },
-    /// Store a chunk of a segment file from the leader, and acknowledge it.
+    /// On a follower, store a chunk of a segment file from the leader, and acknowledge it.
     Store { chunk: SegmentChunk, bytes: P },
 }
 
@@ -68,9 +70,9 @@ pub enum Assurance {
 /// A step in the repair of a corrupt log. All but `Serve` are answered with a [`RepairOutcome`].
 #[derive(Clone, Debug)]
 pub enum RepairOrder<P> {
-    /// Find the first damaged range.
+    /// Find the first range of entries that is corrupt in this replica's log.
     Locate,
-    /// Overwrite the damaged range with these entries.
+    /// Overwrite the corrupt range of this replica's log with these entries from another replica.
     Patch(P),
     /// Discard the log. The replica thereby forgets entries that it acknowledged, so first raise its term and bar it
     /// from voting ([`raftline_proto::ids::HardState::joining`]). Empty the log once that change is durable.

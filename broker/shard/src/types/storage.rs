@@ -86,11 +86,11 @@ pub struct CompactionFacts {
 /// Whether the disk has enough free space for writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiskSpace {
-    /// Free disk space is above the configured reserve.
+    /// Free disk space is above the amount that the broker is configured to keep free.
     Enough,
-    /// Free disk space is below the configured reserve. Produce requests are rejected, and everything else continues.
-    /// Group coordinators may still write until half of the reserved space is used. They write little, and consumers
-    /// could otherwise neither join groups nor commit offsets.
+    /// Free disk space is below the amount that the broker is configured to keep free. Produce requests are rejected,
+    /// and everything else continues. Group coordinators may still write until half of that amount is used. They write
+    /// little, and consumers could otherwise neither join groups nor commit offsets.
     Low {
         free_bytes: u64,
         /// The free disk space, in bytes, that the broker requires to accept records.
@@ -99,8 +99,8 @@ pub enum DiskSpace {
 }
 
 impl DiskSpace {
-    /// Returns the disk space status that applies to group coordinators, which may use half of the space that is
-    /// reserved as free.
+    /// Returns the disk space status that applies to group coordinators. Unlike producers, they may use half of the
+    /// space that the broker is configured to keep free.
     #[must_use]
     pub const fn for_group_coordinators(self) -> Self {
         match self {
