@@ -26,7 +26,7 @@ const REPLY: &str = "reply";
 const STRAGGLER_WAIT: Duration = Duration::from_secs(1);
 /// The maximum number of produced batches for which one shard records latency traces at once. The limit bounds the cost
 /// of tracing, because every event that the shard handles is matched against each traced batch. A further batch's trace
-/// shows only its wait in the shard's event queue.
+/// records nothing after its wait in the shard's event queue.
 const FOLLOWED_MAX: usize = 32;
 
 #[derive(Default)]
