@@ -322,7 +322,7 @@ pub(crate) fn temporary_path(path: &Path) -> PathBuf {
     name.into()
 }
 
-/// Durably renames a file that was written under its [`aside`] path into place.
+/// Durably renames a file that was written under its [`temporary_path`] path into place.
 fn swap_in<D: Disk>(disk: &D, file: &D::File, path: &Path) -> Result<(), InstallError> {
     let failed = |source| InstallError::Io { file: path.to_path_buf(), source };
     let not_synced = |source| InstallError::SyncFailed { file: path.to_path_buf(), source };
