@@ -192,11 +192,13 @@ impl Engine {
                     PreallocatorEvent::NoRoom => match ballast::release_some(&kept_in) {
                         Ok(true) => tracing::warn!(
                             "the disk is full: using part of the space reserved for startup to write \
-                             cluster metadata"
+                             cluster metadata. Free some disk space"
                         ),
                         Ok(false) => {}
                         Err(error) => {
-                            tracing::warn!(%error, "failed to use the disk space reserved for startup")
+                            tracing::warn!(%error, "the disk is full, and the broker failed to release the \
+                                space that it reserves for startup, so it cannot write cluster metadata. \
+                                Free some disk space")
                         }
                     },
                     PreallocatorEvent::Space(space) => {
@@ -204,7 +206,8 @@ impl Engine {
                         if space == DiskSpace::Enough
                             && let Err(error) = ballast::reserve(&kept_in)
                         {
-                            tracing::warn!(%error, "failed to reserve disk space for the next start");
+                            tracing::warn!(%error, "failed to reserve disk space for the next start, so \
+                                the broker may be unable to restart if the disk fills up: check the disk");
                         }
                         pulse.send(HeartbeatEvent::Full(space != DiskSpace::Enough));
                         // Node-level broadcasts are never rejected: see `Shards::submit`.

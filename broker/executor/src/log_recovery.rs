@@ -143,8 +143,8 @@ impl<D: Disk> Executor<D> {
                 if recovery.bytes_cut > 0 {
                     tracing::warn!(
                         partition, dir = %dir.display(), %last, bytes_cut = recovery.bytes_cut,
-                        "log recovered: incomplete data at its end (a torn tail) was truncated. The usual cause \
-                         is a write that was interrupted"
+                        "log recovered: incomplete data at its end (a torn tail) was truncated. This is \
+                         expected after a crash or power cut that interrupted a write, and needs no action"
                     );
                 } else if recovery.bytes_settled > 0 {
                     let bytes_settled = recovery.bytes_settled;
@@ -358,14 +358,15 @@ impl<D: Disk> OpenJob<D> {
             && let Ok(files) = quarantine_strays(&disk, &dir, group)
             && !files.is_empty()
         {
-            tracing::warn!(%group, ?files, "moved aside files in the log's directory that do not belong to the log");
+            tracing::warn!(%group, ?files, "moved aside files in the log's directory that do not belong to \
+                the log. The broker now tries to open the log without them");
             result = open();
         }
         for _ in 0..MENDED_MAX {
             let Err(error @ OpenError::Corrupt { .. }) = &result else { break };
             let Ok(Some(mended)) = repair_with_snapshot(&disk, &dir, group, committed) else { break };
-            tracing::warn!(%group, %error, "dropped a corrupt part of the log ({mended}); nothing is lost, because the rest of the log holds the \
-             same information");
+            tracing::warn!(%group, %error, "dropped a corrupt part of the log ({mended}); nothing is lost, \
+                because the rest of the log holds the same information. Check the disk");
             result = open();
         }
         if let Ok(log) = &mut result {

@@ -221,7 +221,9 @@ impl<D: Disk> OpenLogs<D> {
                     group == GroupId::COORDINATOR && source.kind() == io::ErrorKind::StorageFull;
                 // Log only the first failure, because a leader retries several times a second.
                 if !std::mem::replace(&mut open.full, true) {
-                    tracing::warn!(partition = (self.names)(group), %last, error = %source, "failed to append to the log: check the disk");
+                    tracing::warn!(partition = (self.names)(group), %last, error = %source,
+                        "failed to append to the log: check the disk and its free space. This replica \
+                         stores no new records until a retry succeeds");
                 }
                 if !std::mem::replace(&mut open.refused, true) {
                     self.refused.push(group);

@@ -235,7 +235,9 @@ impl<D: Disk> Executor<D> {
                 outside.segments_installed(group, through);
             }
             Err(error) => {
-                tracing::warn!(partition = self.logs.name_of(group), %error, "failed to install the segment files that were copied from the leader")
+                tracing::warn!(partition = self.logs.name_of(group), %error,
+                    "failed to install the segment files that were copied from the leader, so this replica \
+                     is still behind the leader. If this repeats, check the disk and its free space")
             }
         }
     }
@@ -270,7 +272,9 @@ impl<D: Disk> Executor<D> {
                 );
             }
             Err(error) => {
-                tracing::warn!(partition = self.logs.name_of(group), %error, "failed to repair the log");
+                tracing::warn!(partition = self.logs.name_of(group), %error,
+                    "failed to repair the log, so this replica remains damaged. If this repeats, check the \
+                     disk and its free space");
                 RepairOutcome::Failed
             }
         };

@@ -231,7 +231,9 @@ impl<D: Disk> Executor<D> {
             self.set_damaged(group).suspect = Some(file.clone());
             self.fail(group, FailureCause::Damage, format!("{error}. {CORRUPTION_ADVICE}"), outside, answers);
         } else if !matches!(error, ReadError::Trimmed { .. }) {
-            tracing::warn!(partition = self.logs.name_of(group), %error, "failed to read log entries");
+            tracing::warn!(partition = self.logs.name_of(group), %error, "failed to read log entries. The \
+                replica stays online. If this repeats, check the disk and the file descriptor limit \
+                (ulimit -n)");
         }
     }
 

@@ -75,7 +75,8 @@ impl<D: Disk> Resharding<'_, D> {
         tracing::warn!(
             shards = before,
             wanted,
-            "the number of shards stays unchanged until the next start, because {obstacle}"
+            "the new --shards value (the number of partition threads) was not applied, because {obstacle}. \
+             The number of shards stays unchanged until the next start"
         );
         Ok(before)
     }
@@ -96,7 +97,8 @@ impl<D: Disk> Resharding<'_, D> {
             let replayed = journal::replay_and_keep(disk, data_dir, &dir, owner)
                 .map_err(|source| StateError::Io { file: file.clone(), source })?;
             if replayed.was_damaged {
-                tracing::warn!(file = %file.display(), "the journal was damaged: check the disk");
+                tracing::warn!(file = %file.display(), "the write-ahead journal was damaged: check the \
+                    disk. Replicas that lost entries are taken offline and repaired automatically");
             }
             is_torn |= !torn_logs(replayed, &old).is_empty();
             state.groups.extend(old.groups().filter(|(group, _)| is_on(*group, shard, shards)));

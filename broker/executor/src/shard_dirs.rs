@@ -19,9 +19,9 @@ use std::path::{Path, PathBuf};
 pub enum ShardDirsError {
     /// The directory was written with a different number of shards than its identity file records.
     #[error(
-        "{data_dir} was written by {found} shard(s), not {configured}, and its identity file does not show that \
-         --shards was changed. If part of the directory was restored or added by hand, undo that. Otherwise start \
-         the broker once with --shards {found}"
+        "{data_dir} has `shard-N` subdirectories for {found} partition thread(s), but the broker expected \
+         {configured}. If such subdirectories were added, removed or restored by hand, undo that. \
+         Otherwise start the broker once with --shards {found}"
     )]
     Count {
         data_dir: PathBuf,
@@ -32,9 +32,9 @@ pub enum ShardDirsError {
     },
     /// A Raft group's vote is stored in the file of a shard that does not own that group.
     #[error(
-        "{file} holds an election vote of Raft group {group}, which belongs to another shard (partition thread): \
-         this file and the identity file were written with different --shards values. Restore the newer version of \
-         both"
+        "{file} does not match the data directory's `identity` file: the two were written with different \
+         --shards values, so one of them is an old copy. (The mismatch was found at Raft group {group}.) \
+         Restore the latest version of both files"
     )]
     Misplaced { file: PathBuf, group: GroupId },
     /// A shard's file of Raft terms and votes is missing.
@@ -73,10 +73,10 @@ pub enum ShardDirsError {
     /// A shard's file of Raft terms and votes is an old copy: it has been opened fewer times than the identity file
     /// records.
     #[error(
-        "{file} is an old copy: it was opened {found} times, but the identity file records {promised}. It lacks \
-         this broker's recent Raft election votes, so the broker could vote twice in one election: put the right \
-         file back. If that is lost, run `raftline cluster replace NODE`, and empty the data directory only if \
-         that succeeds"
+        "{file} is an old copy: it was opened {found} times, but the broker has opened the current file \
+         {promised} times. The copy lacks this broker's recent Raft election votes, so the broker could \
+         vote twice in one election: put the right file back. If that is lost, run `raftline cluster \
+         replace NODE`, and empty the data directory only if that succeeds"
     )]
     Older {
         file: PathBuf,
@@ -221,9 +221,10 @@ pub(crate) fn torn_logs<D: Disk>(replayed: Replayed, state: &StateFile<D>) -> BT
     let Replayed { is_torn, missing_groups: mut homeless, .. } = replayed;
     homeless.retain(|group| state.get(*group).floor > Position::ZERO);
     if !homeless.is_empty() {
-        tracing::warn!(groups = ?homeless, "the log directories of the listed Raft groups are missing, so their entries in the write-ahead journal \
-         could not be replayed. If the broker stopped in a power cut, those directories will lack the entries even \
-         if you put them back");
+        tracing::warn!(groups = ?homeless, "the log directories of the listed Raft groups are missing, so \
+            the broker could not restore their most recent writes from its write-ahead journal. If the \
+            broker last stopped in a power cut, those writes stay missing on this broker even if you put \
+            the directories back");
     }
     state.groups().map(|(group, _)| group).filter(|_| is_torn).collect()
 }

@@ -141,7 +141,9 @@ impl<D: Disk> Executor<D> {
                 return self.rounds.fail(&source, outside);
             }
             Err(error) => {
-                tracing::warn!(partition = self.logs.name_of(group), %error, "failed to store a segment file that is being copied from the leader");
+                tracing::warn!(partition = self.logs.name_of(group), %error,
+                    "failed to store a segment file that is being copied from the leader, so this replica \
+                     is still behind the leader. If this repeats, check the disk and its free space");
                 0
             }
         };

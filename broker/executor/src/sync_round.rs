@@ -244,7 +244,8 @@ impl<D: Disk> Executor<D> {
                 self.shortages.missing.disk_space |= error.kind() == io::ErrorKind::StorageFull;
                 if self.shortages.may_warn(now) {
                     tracing::warn!(%error, "failed to write the state file, which stores Raft terms and \
-                         votes: leader elections on this broker are delayed");
+                        votes: leader elections on this broker are delayed. Check the disk and its free \
+                        space");
                 }
                 self.rounds.lazy = LazyState::ChangedSince(now);
                 if error.kind() == io::ErrorKind::StorageFull {

@@ -55,9 +55,10 @@ pub enum IdentityError {
     },
     /// The directory has data but no identity file.
     #[error(
-        "the data directory {} has data (`{entry}`) but no identity file. Restore `{file}` from a copy that was \
-         made since the broker's last start, and accept that copy with --adopt-copy-token. For a new broker, \
-         choose an empty directory",
+        "the data directory {} has data (`{entry}`) but no identity file, so the broker cannot tell which \
+         node and cluster the data belongs to. Restore `{file}` from a copy that was made since the \
+         broker's last start, and accept that copy with --adopt-copy-token. For a new broker, choose an \
+         empty directory",
         directory.display(),
         file = file::NAME
     )]
@@ -110,10 +111,9 @@ pub enum IdentityError {
     },
     /// The directory is a copy.
     #[error(
-        "the data directory {} is a copy: its identity file is not the one that was written here. It lacks \
-         any data that the broker acknowledged after the copy was made: put the original back. If the \
-         broker was stopped when the copy was made, and the original was never started since, the copy can \
-         be adopted",
+        "the data directory {} is a copy, not the original that the broker last ran on. It lacks any data \
+         that the broker acknowledged after the copy was made: put the original back. If the broker was \
+         stopped when the copy was made, and the original was never started since, the copy can be adopted",
         directory.display()
     )]
     Copied { directory: PathBuf },

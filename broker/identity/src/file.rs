@@ -153,7 +153,8 @@ pub(crate) fn read(directory: &Path) -> Result<Option<LoadedIdentity>, IdentityE
     };
     let decoded = decode(&bytes).or_else(|flaw| {
         let corrected = correct_one_bit(bytes).ok_or(flaw)?;
-        tracing::warn!(file = %path.display(), "corrected a flipped bit in the identity file: check the disk");
+        tracing::warn!(file = %path.display(), "corrected a flipped bit in the identity file, which \
+            records the node and cluster that own the data directory. Nothing was lost, but check the disk");
         Ok(corrected)
     });
     match decoded {

@@ -85,7 +85,8 @@ fn check(config: &Config) -> Result<(), Box<dyn std::error::Error>> {
 /// Notifies systemd of the broker's state. Does nothing unless systemd started this process.
 fn notify_systemd(state: &[NotifyState<'_>]) {
     if let Err(error) = sd_notify::notify(state) {
-        tracing::warn!(%error, "failed to notify systemd of the broker's status");
+        tracing::warn!(%error, "failed to notify systemd of the broker's status, so systemd may show an \
+            outdated status or time out the start");
     }
 }
 
@@ -141,6 +142,8 @@ fn raise_descriptor_limit() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let limit = getrlimit(Resource::Nofile);
     if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }) {
-        tracing::warn!(%error, soft = limit.current, hard = limit.maximum, "failed to raise the descriptor limit");
+        tracing::warn!(%error, soft = limit.current, hard = limit.maximum, "failed to raise the descriptor \
+            limit, so the broker can hold fewer partitions and connections. If it needs more, raise the \
+            limit yourself (ulimit -n)");
     }
 }

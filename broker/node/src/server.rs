@@ -220,7 +220,9 @@ async fn stop_engine(engine: Engine) {
             tracing::warn!(%error, "the broker stopped, but its last flush to disk failed, so log recovery \
                  at the next start takes longer")
         }
-        Err(error) => tracing::error!(%error, "the broker's partition threads did not stop cleanly"),
+        Err(error) => tracing::error!(%error, "the broker's partition threads did not stop cleanly, so log \
+            recovery at the next start may take longer. This is probably a bug in Raftline: please report \
+            it"),
     }
 }
 
@@ -240,15 +242,17 @@ async fn release_directory(identity: &Arc<Identity>, is_right: bool) {
         Ok(Err(error)) => {
             tracing::warn!(
                 %error,
-                "failed to save the write counters that the other brokers reported. This broker needs them after \
-                 a restart, to detect a broker that was restored from an old backup"
+                "failed to save how much each other broker has written to its disk. After a restart, this \
+                 broker may not notice if one of them was restored from an old backup. Check this broker's \
+                 disk"
             )
         }
         Err(error) => {
             tracing::error!(
                 %error,
-                "failed to save the write counters that the other brokers reported. This broker needs them after \
-                 a restart, to detect a broker that was restored from an old backup"
+                "failed to save how much each other broker has written to its disk. After a restart, this \
+                 broker may not notice if one of them was restored from an old backup. Check this broker's \
+                 disk"
             )
         }
     }
@@ -450,7 +454,9 @@ async fn persist_cluster_identity(identity: &Arc<Identity>, view: &NodeView) -> 
                 }
                 Ok(Ok(())) => tracing::info!(feature_level = level, "the cluster's upgrade is finalized"),
                 Ok(Err(error)) => return error,
-                Err(error) => tracing::error!(%error, "failed to save the cluster id"),
+                Err(error) => tracing::error!(%error, "failed to save the cluster id in the data \
+                    directory, because an internal task ended unexpectedly. Unless the broker was \
+                    stopping, this is a bug in Raftline: please report it"),
             }
         }
         if changes.changed().await.is_err() {

@@ -152,7 +152,8 @@ impl PeerService {
             Some(Frame::Hello(hello)) => self.check_hello(hello, proof).await?,
             Some(Frame::Batch(_)) | None => Err(Refusal {
                 reason: RefusalReason::Malformed.into(),
-                message: "protocol error: the connecting broker did not begin with the handshake message"
+                message: "protocol error: the connecting node did not begin with the handshake message \
+                    (hello). Check that both nodes run the same version of Raftline"
                     .to_owned(),
             }),
         };
@@ -186,9 +187,11 @@ impl PeerService {
         let address = address.map(|address| address.to_string()).unwrap_or_default();
         if refusal.reason() == RefusalReason::UnknownNode {
             // Only a warning, since every joining broker is briefly unknown.
-            tracing::warn!(%address, reason = %refusal.message, "peer's connection refused");
+            tracing::warn!(%address, reason = %refusal.message, "this node refused a connection from \
+                another node, so the two cannot replicate data until a retry succeeds");
         } else {
-            tracing::error!(%address, reason = %refusal.message, "peer's connection refused");
+            tracing::error!(%address, reason = %refusal.message, "this node refused a connection from \
+                another node, so the two cannot replicate data until a retry succeeds");
         }
     }
 
@@ -219,8 +222,13 @@ impl PeerService {
     async fn execute(&self, request: CoordinateRequest) -> Result<ControllerReply, Refused> {
         let refused = |text| Refused { reason: Reason::InvalidRequest, text, leader: None };
         self.shared.local.identity.check_cluster(&request.cluster_name).map_err(refused)?;
-        let command = controller_requests::decode_command(request)
-            .ok_or_else(|| refused("a broker of another version sent an unknown request".to_owned()))?;
+        let command = controller_requests::decode_command(request).ok_or_else(|| {
+            refused(
+                "a broker of another version sent an unknown request: run the same \
+                version of Raftline on all brokers"
+                    .to_owned(),
+            )
+        })?;
         // Use a known broker's new address immediately. Without that broker, there may be no majority to commit its
         // registration.
         if let ControllerCommand::RegisterBroker(broker) = &command
@@ -279,11 +287,20 @@ impl InboundConnection {
         if let Err(why) = outcome {
             let local = &self.service.shared.local;
             let message = format!(
-                "node {} of cluster `{}` closed the connection, because node {peer} sent invalid data ({why})",
+                "node {} of cluster `{}` closed the connection, because node {peer} sent invalid data \
+                 ({why}). If this repeats, run the same version of Raftline on both nodes; if they already \
+                 do, suspect a network fault or a bug",
                 local.identity.node(),
                 local.identity.cluster_name()
             );
-            tracing::error!(%peer, class = ?self.class, reason = %why, "malformed message from peer");
+            let class = match self.class {
+                ConnectionClass::Bulk => "replication",
+                ConnectionClass::Control => "votes and heartbeats",
+            };
+            tracing::error!(%peer, class, reason = %why, "node {peer} sent invalid data, so \
+                this node closed the connection. Node {peer} reconnects automatically. If this repeats, \
+                run the same version of Raftline on both nodes; if they already do, suspect a network \
+                fault or a bug");
             let refusal = Refusal { reason: RefusalReason::Malformed.into(), message };
             drop(self.verdicts.try_send(PeerVerdict { verdict: Some(Verdict::Refusal(refusal)) }));
         }
@@ -309,7 +326,9 @@ async fn receive(
         let batch = match next_frame(frames).await? {
             Some(PeerFrame { frame: Some(Frame::Batch(batch)) }) => batch,
             Some(_) => {
-                return Err("a message was not a batch of Raft messages".to_owned());
+                return Err("expected Raft messages after the handshake, but received another type of \
+                    message"
+                    .to_owned());
             }
             None => return Ok(()),
         };
@@ -324,7 +343,9 @@ async fn receive(
                         service.view.drops.count_damaged();
                         let reason = malformed.to_string();
                         if dropped.admit(&reason, service.clock.monotonic()) {
-                            tracing::warn!(peer = %remote.node, %reason, "a message from a peer was dropped");
+                            tracing::warn!(peer = %remote.node, %reason, "dropped invalid log entries from \
+                                another node, which sends them again automatically. If this repeats, \
+                                suspect a network fault, faulty memory or a bug");
                         }
                         continue;
                     }
@@ -337,7 +358,9 @@ async fn receive(
                             tracing::error!(
                                 partition = service.view.name_of(group),
                                 %reason,
-                                "replica closed"
+                                "replica closed: it is offline on this node, because this version cannot \
+                                 decode one of its log entries. Run the same version of Raftline on all \
+                                 nodes"
                             );
                         }
                         service.view.set_failed(group, reason.clone());
@@ -406,7 +429,7 @@ fn check_incarnations(service: &PeerService, remote: Remote, batch: &Batch) -> R
     let (from, to) = pair;
     let met = remote.incarnation;
     Err(format!(
-        "Raft messages were addressed from data directory {from} to data directory {to}, but the connection was \
-         established between data directories {met} and {ours}"
+        "the messages name the wrong sender or recipient: they are addressed from data directory id {from} \
+         to id {to}, but this connection is from id {met} to id {ours}"
     ))
 }

@@ -39,29 +39,30 @@ pub(crate) enum Inbound {
 /// The reason why a peer's message is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Malformed {
-    #[error("Raft group {group}: a peer sent a message without a body, or of an unknown kind")]
+    #[error("a message for Raft group {group} arrived without a body, or is of an unknown kind")]
     NoBody { group: GroupId },
-    #[error("Raft group {group}: field `{field}` is missing from a peer's message")]
+    #[error("field `{field}` is missing from a message for Raft group {group}")]
     Missing { group: GroupId, field: &'static str },
     #[error(
-        "Raft group {group}: field `{field}` of a peer's message is {found}, which exceeds the limit of {max}"
+        "field `{field}` of a message for Raft group {group} is {found}, which exceeds the limit of {max}"
     )]
     OutOfRange { group: GroupId, field: &'static str, found: u64, max: u64 },
-    #[error("Raft group {group}: failed to decode the member list in a peer's message: {error}")]
+    #[error("failed to decode the member list in a message for Raft group {group}: {error}")]
     Membership { group: GroupId, error: PayloadError },
-    #[error("Raft group {group}: failed to decode the log entries in a peer's message: {error}")]
+    #[error("failed to decode the log entries in a message for Raft group {group}: {error}")]
     Entries { group: GroupId, error: EntryError },
     #[error(
-        "Raft group {group}: a log entry from a peer is intact, but this version cannot decode it, so the peer \
-         may run a newer Raftline ({error})"
+        "a log entry of Raft group {group} is intact, but this version cannot decode it, so the sender may \
+         run a newer Raftline ({error})"
     )]
     NotUnderstood { group: GroupId, error: EntryError },
-    #[error("Raft group {group}: a peer sent log entry {} of term {}, which belongs to Raft group {addressed}",
+    #[error("a message for Raft group {group} contains log entry {} of term {}, which belongs to Raft \
+        group {addressed}",
         found.index, found.term)]
     Misdirected { group: GroupId, found: EntryId, addressed: GroupId },
     #[error(
-        "Raft group {group}: a peer sent entries that are not consecutive: entry {} of term {} does not \
-         follow entry {} of term {}",
+        "a message for Raft group {group} contains entries that are not consecutive: entry {} of term {} \
+         does not follow entry {} of term {}",
         found.index, found.term, previous.index, previous.term
     )]
     NotConsecutive { group: GroupId, previous: EntryId, found: EntryId },

@@ -217,7 +217,7 @@ impl Dialler {
     async fn handshake(&self, class: ConnectionClass, socket: Box<dyn Duplex>) -> Result<Link, LinkFailure> {
         let queue = self.shared.known.with_peer(self.peer, |peer| Arc::clone(peer.queues.queue(class)));
         let queue = queue.ok_or_else(|| {
-            LinkFailure::PeerRejected("the other broker is not a known member of this cluster".to_owned())
+            LinkFailure::PeerRejected("the other node is not a known member of this cluster".to_owned())
         })?;
         let guard = QueueGuard { connection: queue.attach(), queue: Arc::clone(&queue) };
         let remote = Arc::new(std::sync::OnceLock::new());
@@ -241,7 +241,9 @@ impl Dialler {
             Some(Verdict::Refusal(refusal)) => return Err(LinkFailure::Refused(refusal)),
             None => {
                 let error =
-                    "the handshake ended without the peer accepting or refusing the connection".to_owned();
+                    "the other node's answer to the handshake was neither an acceptance nor a refusal, so \
+                     it may run an incompatible version of Raftline"
+                        .to_owned();
                 return Err(LinkFailure::NotReached { error, found: AddressState::Listener });
             }
         };
@@ -306,7 +308,8 @@ impl Dialler {
         match ended {
             // Warn once per outage, whatever the errors. The heartbeat thread reports a peer that was reachable before.
             LinkFailure::NotReached { .. } if self.reach == Reach::Never => {
-                tracing::warn!(%peer, %address, error = %text, "peer cannot be reached: retrying");
+                tracing::warn!(%peer, %address, error = %text, "node {peer} cannot be reached: retrying. \
+                    If this persists, check that it is running and that its address is correct");
                 self.reach = Reach::Missed;
             }
             LinkFailure::NotReached { .. } => {
@@ -314,16 +317,20 @@ impl Dialler {
             }
             // If the rejection persists, this broker stops and logs the reason.
             LinkFailure::Refused(refusal) if refusal.reason() == RefusalReason::UnknownNode => {
-                tracing::warn!(%peer, %address, reason = %text, "the peer refused this broker's connection")
+                tracing::warn!(%peer, %address, reason = %text, "node {peer} refused this node's \
+                    connection, so the two cannot replicate data until a retry succeeds")
             }
             LinkFailure::Refused(_) => {
-                tracing::error!(%peer, %address, reason = %text, "the peer refused this broker's connection")
+                tracing::error!(%peer, %address, reason = %text, "node {peer} refused this node's \
+                    connection, so the two cannot replicate data until a retry succeeds")
             }
             LinkFailure::PeerRejected(_) => {
-                tracing::error!(%peer, %address, reason = %text, "this broker refused to connect to the peer")
+                tracing::error!(%peer, %address, reason = %text, "this node refused to connect to node \
+                    {peer}, so the two cannot replicate data until the cause is fixed")
             }
             LinkFailure::Broke(_) => {
-                tracing::info!(%peer, %address, error = %text, "connection to peer lost")
+                tracing::info!(%peer, %address, error = %text, "connection to peer lost: reconnecting \
+                    automatically")
             }
         }
     }
@@ -368,7 +375,11 @@ impl Link {
     async fn run_until_closed(&mut self) -> LinkFailure {
         match self.line.verdict().await {
             Ok(PeerVerdict { verdict: Some(Verdict::Refusal(refusal)) }) => LinkFailure::Refused(refusal),
-            Ok(_) => LinkFailure::Broke("protocol error: the peer answered the handshake twice".to_owned()),
+            Ok(_) => LinkFailure::Broke(
+                "protocol error: the peer answered the handshake twice, which \
+                indicates a bug or an incompatible version of Raftline"
+                    .to_owned(),
+            ),
             Err(why) => LinkFailure::Broke(why),
         }
     }

@@ -256,7 +256,10 @@ impl RemoteBroker {
             parts.push(SnapshotPart::decode(&part.part).map_err(|error| Status::unknown(error.to_string()))?);
         }
         if parts.last().is_none_or(|last| !last.is_last) {
-            return Err(Status::data_loss("the metadata snapshot is incomplete"));
+            return Err(Status::data_loss(
+                "the other broker's response ended before it had sent all of the \
+                cluster's metadata",
+            ));
         }
         Ok((applied, parts))
     }
@@ -326,5 +329,8 @@ fn timed<T>(request: T) -> Request<T> {
 }
 
 fn unknown() -> Status {
-    Status::unknown("the other broker sent a response that this version cannot decode")
+    Status::unknown(
+        "the other broker sent a response that this version cannot decode: run the same \
+        version of Raftline on all brokers",
+    )
 }

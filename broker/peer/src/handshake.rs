@@ -115,7 +115,10 @@ impl Local {
         let theirs = match cluster_id(&hello.cluster_id) {
             Ok(theirs) => theirs,
             Err(length) => {
-                let text = format!("the connecting broker's cluster id has {length} bytes instead of 16");
+                let text = format!(
+                    "the connecting broker's cluster id has {length} bytes instead of 16, \
+                    which indicates a bug or an incompatible version of Raftline"
+                );
                 return Err(self.refusal(RefusalReason::Malformed, hello, text));
             }
         };
@@ -196,7 +199,8 @@ impl Local {
             }
             Err(error) => {
                 let text = format!(
-                    "the receiving broker could not record the id of the connecting broker's data directory: {error}"
+                    "the receiving broker could not record the id of the connecting broker's data \
+                     directory: {error}. Check the receiving broker's disk"
                 );
                 return Err(self.refusal(RefusalReason::Unspecified, hello, text));
             }
@@ -225,12 +229,16 @@ impl Local {
             ));
         }
         let theirs = cluster_id(&welcome.cluster_id).map_err(|length| {
-            format!("node {node} answers with a cluster id of {length} bytes instead of 16")
+            format!(
+                "node {node} answers with a cluster id of {length} bytes instead of 16, which \
+                indicates a bug or an incompatible version of Raftline"
+            )
         })?;
         match (self.identity.cluster_id(), theirs) {
             (Some(ours), Some(theirs)) if ours != theirs => {
                 return Err(format!(
-                    "node {node} belongs to cluster {theirs}, but this node belongs to cluster {ours}"
+                    "node {node} belongs to cluster {theirs}, but this node belongs to cluster {ours}: \
+                     correct --peer or --data-dir on the misconfigured node"
                 ));
             }
             _ => {}
@@ -246,7 +254,8 @@ impl Local {
         if !PROTOCOL_VERSIONS.contains(&protocol) {
             let ours = format_versions(&PROTOCOL_VERSIONS);
             return Err(format!(
-                "node {node} chose protocol version {protocol}, but this node supports {ours}"
+                "node {node} chose protocol version {protocol}, but this node supports {ours}: run the \
+                 same version of Raftline on both nodes"
             ));
         }
         let boot = BootId(welcome.boot);
@@ -259,12 +268,18 @@ impl Local {
             Ok(PeerDiskStatus::Other { known }) => return Err(other_disk(node, known, found)),
             Ok(PeerDiskStatus::RolledBack(outdated)) => return Err(old_copy(node, outdated)),
             Err(error) => {
-                return Err(format!("could not record the id of node {node}'s data directory: {error}"));
+                return Err(format!(
+                    "could not record the id of node {node}'s data directory: {error}. \
+                    Check this node's disk"
+                ));
             }
         }
-        self.identity
-            .mark_accepted()
-            .map_err(|error| format!("could not record that node {node} accepted this node: {error}"))?;
+        self.identity.mark_accepted().map_err(|error| {
+            format!(
+                "could not record that node {node} accepted this node: {error}. Check \
+                this node's disk"
+            )
+        })?;
         Ok(Remote { node, incarnation: found, boot, protocol })
     }
 }

@@ -348,8 +348,9 @@ impl SharedPeers {
                 // The process is stopping.
                 Ok(Err(IdentityError::Released)) | Err(_) => return false,
                 Ok(Err(error)) => {
-                    tracing::warn!(%error, peer = %node, "failed to record the id of another broker's new \
-                         data directory: retrying");
+                    tracing::warn!(%error, peer = %node, "another broker's data directory was replaced, \
+                        and this broker failed to save the new directory's id: retrying. If this repeats, \
+                        check this broker's disk");
                     return false;
                 }
             }
@@ -369,7 +370,9 @@ impl SharedPeers {
         // The write blocks, so it runs on another thread. The process stops only after the mark is written.
         tokio::task::spawn_blocking(move || {
             if let Err(error) = shared.local.identity.mark_refused(&message) {
-                tracing::error!(%error, "failed to mark the data directory as rejected");
+                tracing::error!(%error, "the cluster rejected this broker's data directory as an old copy, \
+                    and the broker failed to mark the directory as unusable. The broker stops: do not \
+                    start it on this directory again");
             }
             shared.refused.send_replace(Some(Rejection { message, is_old_copy: true }));
         });
@@ -385,8 +388,9 @@ impl SharedPeers {
             Ok(Err(error)) => {
                 tracing::warn!(
                     %error,
-                    "failed to save the write counters that the other brokers reported. This broker needs them \
-                     after a restart, to detect a broker that was restored from an old backup"
+                    "failed to save how much each other broker has written to its disk. After a restart, \
+                     this broker may not notice if one of them was restored from an old backup. Check this \
+                     broker's disk"
                 )
             }
         }

@@ -157,10 +157,7 @@ impl FrameReader {
             let (number, entries) = (take_size(&mut bytes)?, take_sized(&mut bytes)?);
             let place = messages_of(&mut frame).get_mut(number).and_then(entries_of);
             *place.ok_or_else(|| {
-                invalid(
-                    "protocol error: another broker attached log entries to a type of \
-                 message that cannot carry any",
-                )
+                invalid("protocol error: log entries are attached to a type of message that cannot carry any")
             })? = entries;
         }
         Ok(frame)
@@ -270,15 +267,15 @@ fn put_size(into: &mut BytesMut, size: usize) {
 }
 
 fn take_size(from: &mut Bytes) -> io::Result<usize> {
-    from.try_get_u32_le().map(|size| size as usize).map_err(|_| {
-        invalid("protocol error: a network frame from another broker ends in the middle of a size field")
-    })
+    from.try_get_u32_le()
+        .map(|size| size as usize)
+        .map_err(|_| invalid("protocol error: a message is truncated in the middle of a size field"))
 }
 
 fn take_sized(from: &mut Bytes) -> io::Result<Bytes> {
     let size = take_size(from)?;
     (size <= from.len()).then(|| from.split_to(size)).ok_or_else(|| {
-        invalid("malformed frame from another broker: one of its parts is larger than the whole frame")
+        invalid("protocol error: a part of a message claims to be larger than the whole message")
     })
 }
 

@@ -176,7 +176,7 @@ impl AuditLog {
             Outcome::Unauthenticated => "a client failed to authenticate",
             _ => "a request was refused",
         };
-        tracing::warn!(%event, "{summary} (left_out counts earlier events that were not logged)");
+        tracing::warn!(%event, "{summary}. Repeats of this audit event are rate-limited");
         self.enqueue(event, outcome);
     }
 

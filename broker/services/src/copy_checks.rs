@@ -160,8 +160,9 @@ impl CopyChecks {
                     sleep(RESULT_KEPT).await;
                 }
                 Ok(false) => {}
-                Err(error) => tracing::warn!(partition = checks.view.name_of(group), %error, "failed to \
-                     verify the replica's checksums"),
+                Err(error) => tracing::warn!(partition = checks.view.name_of(group), %error,
+                    "failed to verify the replica's checksums, which a reassignment of the partition is \
+                     waiting for. If this repeats, check the disk"),
             }
             checks.states.lock().remove(&key);
         }));

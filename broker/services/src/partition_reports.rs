@@ -45,7 +45,9 @@ async fn deliver(cluster: Arc<Cluster>, report: ControllerCommand) {
                 tracing::warn!(
                     why = refused.text,
                     ?report,
-                    "the controller rejected a partition's status update, which is not retried"
+                    "the controller rejected a partition's status update from this broker, and the update \
+                     is not sent again. If a reassignment or replica repair stalls, run `raftline cluster \
+                     health`"
                 );
                 return;
             }

@@ -428,11 +428,17 @@ fn fetch_error(reply: OutReply) -> FetchError {
         OutReply::Shard(Reply::Fetched(Err(error)) | Reply::Offset(Err(error))) => error,
         other => {
             unexpected(&other);
-            FetchError::Storage("the partition returned an unexpected reply".to_owned())
+            FetchError::Storage(
+                "the partition returned an unexpected reply, which is a bug in Raftline".to_owned(),
+            )
         }
     }
 }
 
 fn unexpected(reply: &OutReply) {
-    tracing::error!(?reply, "a partition returned an unexpected reply");
+    tracing::error!(
+        ?reply,
+        "a request failed, because a partition returned an unexpected reply. This is a \
+        bug in Raftline: please report it"
+    );
 }

@@ -53,9 +53,10 @@ impl PendingRebalance {
             }
         };
         if timeout_at(self.deadline, done).await.is_err() {
-            tracing::warn!(kind = ?self.kind, "the rebalance hook or the outstanding acknowledgements did not \
-                finish in time: the rebalance \
-             continues without them");
+            tracing::warn!(kind = ?self.kind, "the application did not finish its `on_rebalance` hook, or \
+                did not finish processing the records that it had received, within `revoke_timeout`. The \
+                rebalance continues without waiting, so those records may be delivered again. Process them \
+                faster, or raise `revoke_timeout` and `rebalance_timeout`");
             self.hook.abort_all();
         }
     }

@@ -200,7 +200,8 @@ impl<D: Disk, F: Fn(PreallocatorEvent<D>)> Worker<D, F> {
                 }
             }
             Err(error) => {
-                tracing::warn!(dir = %self.dir.display(), %error, "failed to read the free disk space")
+                tracing::warn!(dir = %self.dir.display(), %error, "failed to read the free disk space, so \
+                    the broker may not notice that the disk is filling up: check the disk")
             }
         }
     }

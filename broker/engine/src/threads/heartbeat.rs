@@ -71,7 +71,8 @@ impl HeartbeatSender {
         if let Err(TrySendError::Full(news)) = self.0.try_send(news) {
             tracing::warn!(
                 ?news,
-                "the heartbeat thread is falling behind, so an event about another broker was dropped"
+                "the heartbeat thread is falling behind, so it missed a status update. The next heartbeat \
+                 repeats the update. If this recurs, check whether the broker is short of CPU time"
             );
         }
     }
@@ -262,7 +263,9 @@ impl<S: PeerSender> HeartbeatThread<S> {
                 tracing::info!(%peer, "peer is stopping")
             }
             LivenessChange::Up => tracing::info!(%peer, "peer is up"),
-            LivenessChange::Down => tracing::warn!(%peer, "peer is down: it does not answer"),
+            LivenessChange::Down => tracing::warn!(%peer, "peer is down: it does not answer. Its \
+                partitions elect new leaders where a majority of replicas remains. Check that broker and \
+                the network"),
             LivenessChange::Reset => tracing::info!(%peer, "peer restarted or reconnected"),
             LivenessChange::Condition(Condition { stuck, full, slow, clock_off, .. })
                 if stuck.is_empty() && !full && !slow && !clock_off =>

@@ -16,7 +16,8 @@ impl NodeView {
         let caught_up = async { while !self.has_caught_up(own) && changes.changed().await.is_ok() {} };
         if tokio::time::timeout(wait, caught_up).await.is_err() {
             tracing::warn!(
-                "this broker has no contact with the controller: clients may receive outdated topic metadata"
+                "this broker has no contact with the controller: clients may receive outdated topic \
+                 metadata. Check the network, and that a majority of the brokers is running"
             );
         }
         self.is_current.send_replace(true);

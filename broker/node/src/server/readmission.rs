@@ -64,9 +64,10 @@ pub(super) async fn replace_states(
                 readmitted
             } else {
                 tracing::error!(
-                    "not readmitted to the cluster: this broker cannot rebuild its lost Raft terms and votes, \
-                     because the other brokers do not form a majority. Start them; if they are permanently lost, \
-                     see `raftline cluster restore`"
+                    "not readmitted to the cluster: this broker lost the file that records its votes in \
+                     Raft elections, and can rebuild it only with the other brokers' help, but the other \
+                     brokers do not form a majority. Start them; if they are permanently lost, see \
+                     `raftline cluster restore`"
                 );
                 break;
             };

@@ -83,7 +83,8 @@ impl<M: Machine> MachineDriver<M> {
         match halted {
             Halt::Deposed => tracing::debug!(partition, %term, "the {name} is no longer the leader"),
             Halt::Append(_) => tracing::info!(partition, %term, %halted, "the {name} is restarting"),
-            Halt::Log(_) => tracing::error!(partition, %term, %halted, "the {name} failed to load its log"),
+            Halt::Log(_) => tracing::error!(partition, %term, %halted, "the {name} failed to load its log, \
+                so it cannot serve the requests that depend on this partition"),
         }
         self.runtime.end(&mut self.actions);
         for action in std::mem::take(&mut self.actions) {
