@@ -8,35 +8,35 @@ groups:
         labels: { severity: critical, job: "raftline" }
         annotations:
           summary: "Prometheus cannot scrape any broker, so no other alert can fire."
-          description: "Run `raftline cluster health`. If the cluster is up, check the job's targets: each broker needs `--http`, and with ACLs Prometheus needs `describe` permission on the cluster."
+          description: "Run `raftline cluster health`. If the cluster is up, check the targets of the Prometheus job. Each broker must be started with `--http`. If ACLs are enforced, the user that Prometheus logs in as needs `describe` permission on the cluster."
       - alert: RaftlineBrokerDown
         expr: "up{job=\"raftline\"} == 0"
         for: 2m
         labels: { severity: warning, job: "raftline" }
         annotations:
-          summary: "{{ $labels.instance }} is unreachable."
-          description: "Check its log for the cause, then restart it. Do not stop other brokers in the meantime. If its disk is lost, run `raftline cluster replace NODE`."
+          summary: "Prometheus cannot reach broker {{ $labels.instance }}."
+          description: "Check the broker's log for the cause, then restart the broker. Do not stop other brokers while it is down. If its disk is lost, run `raftline cluster replace NODE`."
       - alert: RaftlineBrokerUnheard
         expr: "raftline_peer_up{job=\"raftline\"} == 0"
         for: 2m
         labels: { severity: warning, job: "raftline" }
         annotations:
           summary: "{{ $labels.instance }} cannot reach broker {{ $labels.peer }}."
-          description: "If that broker is running, `raftline cluster health` shows the last connection error. Check the network between the two brokers, and their certificates."
+          description: "If both brokers are running, check their certificates and the network between them. `raftline cluster health` shows the last connection error."
       - alert: RaftlineCoordinatorLeaderless
         expr: "sum by (job) (raftline_coordinator_leader{job=\"raftline\"}) == 0"
         for: 1m
         labels: { severity: critical, job: "raftline" }
         annotations:
           summary: "The cluster has no reachable controller, so topics, users and ACLs cannot be changed."
-          description: "Restart a majority of the brokers that vote on metadata changes. Only if they are permanently lost, run `raftline cluster recover --dry-run`."
+          description: "A controller can be elected only while a majority of the metadata quorum is running. Start the brokers that are down. If too many of them are permanently lost, preview a recovery with `raftline cluster recover --dry-run`."
       - alert: RaftlinePartitionsLeaderless
         expr: "min by (job) (raftline_partitions_leaderless{job=\"raftline\"}) > 0"
         for: 1m
         labels: { severity: critical, job: "raftline" }
         annotations:
           summary: "{{ $value }} partitions have no leader and are unavailable."
-          description: "`raftline cluster health` lists the partitions and their brokers. Restart a majority of those brokers. Only if they are permanently lost, run `raftline partition recover --all --dry-run`."
+          description: "A partition can elect a leader only while a majority of its replicas are running. Run `raftline cluster health` to list the affected partitions and their brokers, then start the brokers that are down. If too many of them are permanently lost, preview a recovery with `raftline partition recover --all --dry-run`."
       - alert: RaftlinePartitionsUnderReplicated
         expr: "sum by (job) (raftline_partitions_under_replicated{job=\"raftline\"}) > 0"
         for: 5m
@@ -50,67 +50,67 @@ groups:
         labels: { severity: critical, job: "raftline" }
         annotations:
           summary: "{{ $labels.instance }} has taken {{ $value }} replicas offline, because their storage failed."
-          description: "Check the disk. Corruption is repaired automatically if another replica exists. `raftline cluster health` shows the cause and the next step for each offline replica."
+          description: "Run `raftline cluster health`, which shows the cause and the next step for each offline replica. Check the broker's disk for faults. If the cause is corrupt data and the partition has another replica, the broker repairs the data automatically."
       - alert: RaftlineDiskFilling
         expr: "raftline_disk_free_bytes{job=\"raftline\"} < raftline_disk_reserve_bytes{job=\"raftline\"} + 0.1 * raftline_disk_size_bytes{job=\"raftline\"}"
         for: 10m
         labels: { severity: warning, job: "raftline" }
         annotations:
-          summary: "{{ $labels.instance }} has less than a tenth of its disk left for records."
+          summary: "{{ $labels.instance }} has less than 10% of its disk left for new records."
           description: "Lower `retention.bytes` or `retention.ms` of large topics with `raftline topic alter`, enlarge the disk, or add a broker."
       - alert: RaftlineDiskFull
         expr: "raftline_disk_free_bytes{job=\"raftline\"} < raftline_disk_reserve_bytes{job=\"raftline\"}"
         for: 1m
         labels: { severity: critical, job: "raftline" }
         annotations:
-          summary: "{{ $labels.instance }} has less free disk space than its reserve and rejects produce requests."
-          description: "Delete a topic, lower its retention, or enlarge the disk; the broker resumes automatically. Never delete files in the data directory."
+          summary: "{{ $labels.instance }} rejects produce requests, because its free disk space is below `--disk-reserve`."
+          description: "Delete a topic, lower a topic's retention, or enlarge the disk. The broker accepts produce requests again as soon as it has enough space. Never delete files in the data directory."
       - alert: RaftlineDiskSlow
         expr: "rate(raftline_sync_duration_seconds_sum{job=\"raftline\"}[5m]) / rate(raftline_sync_duration_seconds_count{job=\"raftline\"}[5m]) > 0.25"
         for: 10m
         labels: { severity: warning, job: "raftline" }
         annotations:
           summary: "The average fsync on {{ $labels.instance }} takes over 250 ms."
-          description: "Check the disk for other load or a hardware fault. In the meantime, `raftline cluster priority NODE 0` moves leadership to other brokers."
+          description: "Check whether another process is using the disk, or whether the disk is faulty. Until it is fixed, run `raftline cluster priority NODE 0` to move this broker's partition leaderships to other brokers."
       - alert: RaftlineConnectionsRefused
         expr: "increase(raftline_connections_refused_total{job=\"raftline\"}[5m]) > 0"
         for: 10m
         labels: { severity: warning, job: "raftline" }
         annotations:
           summary: "{{ $labels.instance }} has reached its connection limit and rejects {{ $labels.door }} connections."
-          description: "Find the client that leaves connections open, and limit it with `--max-connections-per-address`. If the file descriptor limit is below 16384, raise it."
+          description: "Find the client that leaves connections open, and limit it with `--max-connections-per-address`. If the broker's file descriptor limit (`ulimit -n`) is below 16384, raise that limit."
       - alert: RaftlineCertificateExpiring
         expr: "raftline_certificate_expiry_timestamp_seconds{job=\"raftline\"} - time() < 14 * 86400"
         for: 10m
         labels: { severity: warning, job: "raftline" }
         annotations:
           summary: "The {{ $labels.file }} certificate of {{ $labels.instance }} expires within 14 days."
-          description: "Replace the file: the broker reloads it within 2 s. `raftline cluster health` warns if the new one cannot be used."
+          description: "Replace the certificate file. The broker reloads it within 2 s, without a restart. `raftline cluster health` warns if the new certificate cannot be used."
       - alert: RaftlineClockDoubted
         expr: "raftline_clock_doubted{job=\"raftline\"} == 1"
         for: 10m
         labels: { severity: warning, job: "raftline" }
         annotations:
           summary: "The clock of {{ $labels.instance }} jumped or differs from the other brokers' clocks, so time-based retention is paused."
-          description: "Correct the clock. If the cluster has fewer than three brokers, also run `raftline cluster trust-clock NODE`."
+          description: "Correct the broker's clock. In a cluster of one or two brokers, then run `raftline cluster trust-clock NODE` to confirm that the time is right and resume retention."
       - alert: RaftlineGroupAbandoned
         expr: "raftline_group_members{job=\"raftline\"} == 0 and delta(raftline_group_lag_records{job=\"raftline\"}[10m]) > 0"
         for: 15m
         labels: { severity: warning, job: "raftline" }
         annotations:
-          summary: "Group {{ $labels.group }} has no members, and its lag grows."
-          description: "Start its consumers before retention deletes the unread records. If the group is no longer needed, run `raftline group delete GROUP`."
+          summary: "Consumer group {{ $labels.group }} has no members, and its lag is growing."
+          description: "Start the group's consumers before retention deletes the unread records. If the group is no longer needed, run `raftline group delete GROUP`."
       - alert: RaftlineAuditStalled
         expr: "raftline_audit_events_waiting{job=\"raftline\"} > 0"
         for: 5m
         labels: { severity: warning, job: "raftline" }
         annotations:
           summary: "{{ $labels.instance }} cannot write to the audit log."
-          description: "Bring back a leader for the topic `__audit`: see `raftline cluster health`. Keep this broker's log output: if the broker stops, that output is the only copy of the pending audit events."
+          description: "Run `raftline cluster health` to see why the topic `__audit` has no leader, and start the brokers that are down. Save this broker's log output: the waiting audit events are also logged there, and no other copy survives if the broker stops."
       - alert: RaftlineAlarm
         expr: "increase(raftline_alarms_total{job=\"raftline\"}[1h]) > 0"
         for: 0m
         labels: { severity: critical, job: "raftline" }
         annotations:
-          summary: "{{ $labels.instance }} detected an invariant violation, caused by a bug or a faulty peer or disk."
-          description: "Keep the broker's log output and a copy of its data directory. Run `raftline log verify DIR` and `raftline log diff DIR DIR`, and include the results in a bug report."
+          summary: "An internal consistency check failed on {{ $labels.instance }}. The cause is a bug, or bad data from another broker or the disk."
+          description: "Save the broker's log output and a copy of its data directory. Check the copy with `raftline log verify DIR`, and compare it with another broker's data directory with `raftline log diff DIR DIR`. Include the results in a bug report."

@@ -65,8 +65,8 @@ fn startup_configs(listener: &ListenerState) -> Vec<ConfigRow> {
             "group.consumer.migration.policy",
             groups.migration.name().to_owned(),
             STRING,
-            "The directions in which a non-empty group may migrate between the classic and consumer \
-             protocols (--group-consumer-migration-policy).",
+            "Whether a group that has members may switch from the classic protocol to the consumer protocol \
+             (upgrade), back (downgrade), or both ways (--group-consumer-migration-policy).",
         ),
         (
             "group.consumer.session.timeout.ms",
@@ -110,7 +110,7 @@ fn startup_configs(listener: &ListenerState) -> Vec<ConfigRow> {
             "offset.metadata.max.bytes",
             groups.offset_metadata_bytes_max.to_string(),
             INT,
-            "The longest text that may be committed with an offset (--offset-metadata-max-bytes).",
+            "The maximum size of the metadata in an offset commit (--offset-metadata-max-bytes).",
         ),
         (
             "offsets.retention.minutes",
@@ -159,14 +159,19 @@ fn built_in() -> impl Iterator<Item = ConfigRow> {
         (
             "auto.leader.rebalance.enable",
             "true",
-            "Leaderships go back to the preferred replicas, unless --preferred-leader-after-ms is 0.",
+            "Leadership returns to each partition's preferred leader automatically, unless \
+             --preferred-leader-after-ms is 0.",
         ),
         ("delete.topic.enable", "true", "Topics can be deleted."),
-        ("unclean.leader.election.enable", "false", "Only a replica with every committed record leads."),
+        (
+            "unclean.leader.election.enable",
+            "false",
+            "Always false: a replica that lacks committed records is never elected leader.",
+        ),
     ];
     let fixed = fixed.map(|(name, value, meaning)| (name, value.to_owned(), BOOLEAN, meaning));
-    let meaning =
-        "The Kafka release whose client protocol this broker serves. Tools choose their features by it.";
+    let meaning = "The Kafka version whose client protocol this broker supports. Admin tools read it to \
+        decide which features to use.";
     fixed.into_iter().chain([("inter.broker.protocol.version", KAFKA_VERSION.to_owned(), STRING, meaning)])
 }
 

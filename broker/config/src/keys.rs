@@ -117,19 +117,21 @@ pub const KEYS: &[Key] = &[
         default: Some("false"),
         dev_default: None,
         arity: Arity::Switch,
-        help: "Accept any copied data directory. This disables the copy check while it is set: prefer adopt-copy-token",
+        help: "Disable the check that stops a broker from starting on a copy of a data directory. Prefer \
+            --adopt-copy-token, which allows only one specific copy",
     },
     unset(
         "adopt-copy-token",
         "TOKEN",
-        "Accept one copied data directory, once. The broker prints the token when it refuses the copy",
+        "Allow the broker to start on a copied data directory, such as after a move to a new disk. Start it \
+         without this option first: it exits and prints the token, which is valid for that copy only",
     ),
     one(
         "grpc",
         "[SCHEME://]HOST:PORT",
         "127.0.0.1:9192",
-        "gRPC listener for clients and brokers; port 0 picks a free port. Schemes: tls, mtls, sasl, \
-         sasl+tls, sasl+mtls, each with an optional prefix optional+",
+        "gRPC listener for clients and brokers; port 0 picks a free port. SCHEME is tls, mtls, sasl, \
+         sasl+tls or sasl+mtls. Prefix it with optional+ to also accept clients without TLS or a login",
     ),
     unset(
         "advertise-grpc",
@@ -142,7 +144,8 @@ pub const KEYS: &[Key] = &[
         ..unset(
             "kafka",
             "[NAME=][SCHEME://]HOST:PORT",
-            "Kafka listener; name each one if there are several. Port 0 picks a free port [default: none]",
+            "Kafka listener; port 0 picks a free port. Repeat the option for several listeners, and give \
+             each a NAME [default: none]",
         )
     },
     Key {
@@ -150,8 +153,8 @@ pub const KEYS: &[Key] = &[
         ..unset(
             "advertise-kafka",
             "[NAME=]HOST:PORT",
-            "Address advertised to the clients of the Kafka listener with the same name [default: the \
-             listener's address]",
+            "Address advertised to Kafka clients; NAME selects the --kafka listener [default: the listener's \
+             address]",
         )
     },
     Key {
@@ -180,8 +183,8 @@ pub const KEYS: &[Key] = &[
         default: None,
         dev_default: None,
         arity: Arity::Many,
-        help: "Initial broker of the cluster; repeat for each one, including this broker [default: only this \
-         broker]",
+        help: "Id and gRPC address of a broker that forms the new cluster; repeat for every initial broker, \
+            including this one [default: only this broker]",
     },
     Key {
         name: "join",
@@ -195,7 +198,8 @@ pub const KEYS: &[Key] = &[
     unset(
         "shards",
         "N",
-        "Number of partition threads; can be changed on restart [default: one per core, but 1 on two cores]",
+        "Number of threads that process partitions; can be changed on restart [default: one per CPU core, \
+         but 1 on a two-core machine]",
     ),
     one("workers", "N", "2", "Number of network threads"),
     Key {
@@ -217,26 +221,18 @@ pub const KEYS: &[Key] = &[
     unset(
         "default-retention-ms",
         "MS",
-        "retention.ms of new topics that do not set it; -1: no limit [default: 7 days]",
+        "Default retention.ms for new topics; -1 means no limit [default: 7 days]",
     ),
-    unset(
-        "default-retention-bytes",
-        "SIZE",
-        "retention.bytes of new topics that do not set it [default: no limit]",
-    ),
-    unset(
-        "default-max-message-bytes",
-        "SIZE",
-        "max.message.bytes of new topics that do not set it [default: 1048588]",
-    ),
+    unset("default-retention-bytes", "SIZE", "Default retention.bytes for new topics [default: no limit]"),
+    unset("default-max-message-bytes", "SIZE", "Default max.message.bytes for new topics [default: 1048588]"),
     one(
         "metrics-series-max",
         "N",
         "100",
-        "Maximum number of topics, and of consumer groups, with their own metric series; the rest are \
-         aggregated",
+        "At most N topics and N consumer groups get their own metric series; the rest are summed under the \
+         name (others)",
     ),
-    one("trace-every", "N", "0", "Trace one request in N, and at most 100 a second; 0: none"),
+    one("trace-every", "N", "0", "Trace one in every N requests, up to 100 per second; 0 disables tracing"),
     unset(
         "otlp-endpoint",
         "URL",
@@ -245,8 +241,8 @@ pub const KEYS: &[Key] = &[
     unset(
         "disk-reserve",
         "SIZE",
-        "Reject new records when free disk space is below this size [default: 256MiB or a twentieth of the \
-         disk]",
+        "Reject produce requests when free disk space is below this size [default: 256MiB or 5% of the disk, \
+         whichever is less]",
     ),
     Key {
         // A developer who tries the broker out should not wait for the first record.
@@ -287,7 +283,8 @@ pub const KEYS: &[Key] = &[
         "group-consumer-migration-policy",
         "bidirectional|upgrade|downgrade|disabled",
         "bidirectional",
-        "Directions in which a non-empty group may migrate between the classic and consumer protocols",
+        "Whether a group that has members may switch from the classic protocol to the consumer protocol \
+         (upgrade), back (downgrade), or both ways",
     ),
     one(
         "offsets-retention-minutes",
@@ -310,8 +307,18 @@ pub const KEYS: &[Key] = &[
         "9000",
         "How long a broker that is down stays in the metadata returned to Kafka clients",
     ),
-    one("election-timeout-min-ms", "MS", "300", "Minimum election timeout"),
-    one("election-timeout-max-ms", "MS", "900", "Maximum election timeout"),
+    one(
+        "election-timeout-min-ms",
+        "MS",
+        "300",
+        "Minimum time that a follower waits without hearing from its leader before it starts a Raft election",
+    ),
+    one(
+        "election-timeout-max-ms",
+        "MS",
+        "900",
+        "Maximum time that a follower waits without hearing from its leader before it starts a Raft election",
+    ),
     one(
         "resend-ms",
         "MS",
@@ -323,21 +330,30 @@ pub const KEYS: &[Key] = &[
         "preferred-leader-after-ms",
         "MS",
         "30000",
-        "How long a broker must be healthy before it regains its preferred leaderships; 0 disables this",
+        "How long a broker must be healthy before leadership moves back to it for the partitions where it is \
+         the preferred leader; 0 disables these moves",
     ),
     one(
         "lease-clock-drift-percent",
         "PERCENT",
         "0",
-        "Maximum clock rate difference between brokers that leader leases allow for; 0 disables leases",
+        "Enable leader leases, which let a leader serve linearizable gRPC reads without contacting its \
+         followers. The value is the most that two brokers' clocks can differ in speed; 0 disables leases",
     ),
     one(
         "replace-voter-after-ms",
         "MS",
         "300000",
-        "How long a metadata voter may be down before another broker replaces it; 0 disables this",
+        "How long a member of the metadata quorum may be down before the controller replaces it with another \
+         broker; 0 disables the replacement",
     ),
-    one("drain-timeout-ms", "MS", "5000", "Time limit for transferring leadership during shutdown"),
+    one(
+        "drain-timeout-ms",
+        "MS",
+        "5000",
+        "How long a broker that is shutting down may take to transfer its partition leaderships to other \
+         brokers",
+    ),
     Key {
         arity: Arity::Switch,
         ..one(
@@ -364,7 +380,8 @@ pub const KEYS: &[Key] = &[
     unset(
         "peer-tls",
         "plaintext|optional|required",
-        "Mutual TLS between brokers [default: required where --grpc demands TLS and --tls-ca is given]",
+        "Whether connections between brokers use mutual TLS [default: required if the --grpc listener \
+         requires TLS and --tls-ca is set; otherwise plaintext]",
     ),
     unset("peer-tls-cert", "FILE", "Certificate presented to other brokers [default: --tls-cert]"),
     unset(
@@ -385,8 +402,8 @@ pub const KEYS: &[Key] = &[
         "sasl-session-max-ms",
         "MS",
         "0",
-        "Time after which clients must reauthenticate, like Kafka's connections.max.reauth.ms; 0: when \
-         their token expires",
+        "Time after which clients must reauthenticate, like Kafka's connections.max.reauth.ms. With 0, a \
+         session ends only when its OAuth token expires",
     ),
     one(
         "login-timeout-ms",
@@ -394,30 +411,32 @@ pub const KEYS: &[Key] = &[
         "10000",
         "Time limit for a new connection's TLS handshake and authentication",
     ),
-    unset("oauth-jwks", "FILE|URL", "Public keys (JWKS) of the bearer token issuer"),
+    unset("oauth-jwks", "FILE|URL", "Public keys (JWKS) that are used to verify OAuth bearer tokens"),
     unset("oauth-jwks-ca", "FILE", "CA certificates used to verify the JWKS URL [default: the system's CAs]"),
-    unset("oauth-issuer", "ISSUER", "Required value of a token's iss claim"),
+    unset("oauth-issuer", "ISSUER", "Required value of the iss claim in OAuth tokens"),
     Key {
         arity: Arity::Many,
         ..unset(
             "oauth-audience",
             "AUDIENCE",
-            "Audiences of which a token must name one; * accepts any audience, or none",
+            "Accepted audiences; an OAuth token must name at least one of them. * disables the audience \
+             check",
         )
     },
     one(
         "oauth-audience-claim",
         "CLAIM",
         "aud",
-        "The claim that holds the audience; client_id for Amazon Cognito",
+        "OAuth token claim that holds the audience; use client_id for Amazon Cognito",
     ),
-    one("oauth-user-claim", "CLAIM", "sub", "The claim that holds the user name"),
+    one("oauth-user-claim", "CLAIM", "sub", "OAuth token claim that holds the user name"),
     one("oauth-clock-skew-ms", "MS", "30000", "Allowed clock skew between the token issuer and this broker"),
     one(
         "acls",
         "off|log|enforce",
         "off",
-        "How to handle requests that no ACL allows: serve them, serve and log them, or deny them",
+        "How to handle a request that no ACL allows: serve it (off), serve and log it (log), or deny it \
+         (enforce)",
     ),
     unset("super-users", "User:NAME;…", "Principals that have all permissions, regardless of ACLs"),
     Key {
@@ -432,15 +451,16 @@ pub const KEYS: &[Key] = &[
     unset(
         "audit",
         "BOOL",
-        "Record changes and denied requests in the topic __audit [default: on with ACLs, SASL or mutual TLS]",
+        "Record administrative changes and denied requests in the topic __audit [default: true if ACLs, SASL \
+         or mutual TLS are enabled]",
     ),
     Key {
         arity: Arity::Many,
         ..unset(
             "max-connections",
             "[LISTENER=]N",
-            "Connection limit for each listener, or for one: GRPC, HTTP or a --kafka name [default: up to \
-             2048, depending on ulimit -n]",
+            "Maximum number of connections per listener. LISTENER=N applies to one listener: GRPC, HTTP or \
+             the name of a --kafka listener [default: up to 2048, depending on ulimit -n]",
         )
     },
     Key {

@@ -59,17 +59,18 @@ const ALERTS: &[Alert] = &[
         minutes: 2,
         severity: CRITICAL,
         summary: "Prometheus cannot scrape any broker, so no other alert can fire.",
-        remedy: "Run `raftline cluster health`. If the cluster is up, check the job's targets: each \
-            broker needs `--http`, and with ACLs Prometheus needs `describe` permission on the cluster.",
+        remedy: "Run `raftline cluster health`. If the cluster is up, check the targets of the Prometheus \
+            job. Each broker must be started with `--http`. If ACLs are enforced, the user that Prometheus \
+            logs in as needs `describe` permission on the cluster.",
     },
     Alert {
         name: "BrokerDown",
         query: "up{JOB} == 0",
         minutes: 2,
         severity: WARNING,
-        summary: "{{ $labels.instance }} is unreachable.",
-        remedy: "Check its log for the cause, then restart it. Do not stop other brokers in the \
-            meantime. If its disk is lost, run `raftline cluster replace NODE`.",
+        summary: "Prometheus cannot reach broker {{ $labels.instance }}.",
+        remedy: "Check the broker's log for the cause, then restart the broker. Do not stop other brokers \
+            while it is down. If its disk is lost, run `raftline cluster replace NODE`.",
     },
     Alert {
         name: "BrokerUnheard",
@@ -77,8 +78,8 @@ const ALERTS: &[Alert] = &[
         minutes: 2,
         severity: WARNING,
         summary: "{{ $labels.instance }} cannot reach broker {{ $labels.peer }}.",
-        remedy: "If that broker is running, `raftline cluster health` shows the last connection \
-            error. Check the network between the two brokers, and their certificates.",
+        remedy: "If both brokers are running, check their certificates and the network between them. \
+            `raftline cluster health` shows the last connection error.",
     },
     Alert {
         name: "CoordinatorLeaderless",
@@ -86,8 +87,9 @@ const ALERTS: &[Alert] = &[
         minutes: 1,
         severity: CRITICAL,
         summary: "The cluster has no reachable controller, so topics, users and ACLs cannot be changed.",
-        remedy: "Restart a majority of the brokers that vote on metadata changes. Only if they are \
-             permanently lost, run `raftline cluster recover --dry-run`.",
+        remedy: "A controller can be elected only while a majority of the metadata quorum is running. Start \
+            the brokers that are down. If too many of them are permanently lost, preview a recovery with \
+            `raftline cluster recover --dry-run`.",
     },
     Alert {
         name: "PartitionsLeaderless",
@@ -95,9 +97,10 @@ const ALERTS: &[Alert] = &[
         minutes: 1,
         severity: CRITICAL,
         summary: "{{ $value }} partitions have no leader and are unavailable.",
-        remedy: "`raftline cluster health` lists the partitions and their brokers. Restart a \
-            majority of those brokers. Only if they are permanently lost, run `raftline partition recover \
-            --all --dry-run`.",
+        remedy: "A partition can elect a leader only while a majority of its replicas are running. Run \
+            `raftline cluster health` to list the affected partitions and their brokers, then start the \
+            brokers that are down. If too many of them are permanently lost, preview a recovery with \
+            `raftline partition recover --all --dry-run`.",
     },
     Alert {
         name: "PartitionsUnderReplicated",
@@ -114,8 +117,9 @@ const ALERTS: &[Alert] = &[
         minutes: 5,
         severity: CRITICAL,
         summary: "{{ $labels.instance }} has taken {{ $value }} replicas offline, because their storage failed.",
-        remedy: "Check the disk. Corruption is repaired automatically if another replica exists. `raftline cluster \
-         health` shows the cause and the next step for each offline replica.",
+        remedy: "Run `raftline cluster health`, which shows the cause and the next step for each offline \
+            replica. Check the broker's disk for faults. If the cause is corrupt data and the partition has \
+            another replica, the broker repairs the data automatically.",
     },
     Alert {
         name: "DiskFilling",
@@ -123,7 +127,7 @@ const ALERTS: &[Alert] = &[
             raftline_disk_size_bytes{JOB}",
         minutes: 10,
         severity: WARNING,
-        summary: "{{ $labels.instance }} has less than a tenth of its disk left for records.",
+        summary: "{{ $labels.instance }} has less than 10% of its disk left for new records.",
         remedy: "Lower `retention.bytes` or `retention.ms` of large topics with `raftline topic \
             alter`, enlarge the disk, or add a broker.",
     },
@@ -132,9 +136,10 @@ const ALERTS: &[Alert] = &[
         query: "raftline_disk_free_bytes{JOB} < raftline_disk_reserve_bytes{JOB}",
         minutes: 1,
         severity: CRITICAL,
-        summary: "{{ $labels.instance }} has less free disk space than its reserve and rejects produce requests.",
-        remedy: "Delete a topic, lower its retention, or enlarge the disk; the broker resumes \
-            automatically. Never delete files in the data directory.",
+        summary: "{{ $labels.instance }} rejects produce requests, because its free disk space is below \
+            `--disk-reserve`.",
+        remedy: "Delete a topic, lower a topic's retention, or enlarge the disk. The broker accepts produce \
+            requests again as soon as it has enough space. Never delete files in the data directory.",
     },
     Alert {
         name: "DiskSlow",
@@ -143,8 +148,9 @@ const ALERTS: &[Alert] = &[
         minutes: 10,
         severity: WARNING,
         summary: "The average fsync on {{ $labels.instance }} takes over 250 ms.",
-        remedy: "Check the disk for other load or a hardware fault. In the meantime, `raftline \
-            cluster priority NODE 0` moves leadership to other brokers.",
+        remedy: "Check whether another process is using the disk, or whether the disk is faulty. Until it is \
+            fixed, run `raftline cluster priority NODE 0` to move this broker's partition leaderships to \
+            other brokers.",
     },
     Alert {
         name: "ConnectionsRefused",
@@ -153,7 +159,8 @@ const ALERTS: &[Alert] = &[
         severity: WARNING,
         summary: "{{ $labels.instance }} has reached its connection limit and rejects {{ $labels.door }} connections.",
         remedy: "Find the client that leaves connections open, and limit it with \
-            `--max-connections-per-address`. If the file descriptor limit is below 16384, raise it.",
+            `--max-connections-per-address`. If the broker's file descriptor limit (`ulimit -n`) is below \
+            16384, raise that limit.",
     },
     Alert {
         name: "CertificateExpiring",
@@ -161,8 +168,8 @@ const ALERTS: &[Alert] = &[
         minutes: 10,
         severity: WARNING,
         summary: "The {{ $labels.file }} certificate of {{ $labels.instance }} expires within 14 days.",
-        remedy: "Replace the file: the broker reloads it within 2 s. `raftline cluster health` warns \
-            if the new one cannot be used.",
+        remedy: "Replace the certificate file. The broker reloads it within 2 s, without a restart. \
+            `raftline cluster health` warns if the new certificate cannot be used.",
     },
     Alert {
         name: "ClockDoubted",
@@ -171,16 +178,16 @@ const ALERTS: &[Alert] = &[
         severity: WARNING,
         summary: "The clock of {{ $labels.instance }} jumped or differs from the other brokers' clocks, so \
              time-based retention is paused.",
-        remedy: "Correct the clock. If the cluster has fewer than three brokers, also run `raftline \
-             cluster trust-clock NODE`.",
+        remedy: "Correct the broker's clock. In a cluster of one or two brokers, then run `raftline cluster \
+            trust-clock NODE` to confirm that the time is right and resume retention.",
     },
     Alert {
         name: "GroupAbandoned",
         query: "raftline_group_members{JOB} == 0 and delta(raftline_group_lag_records{JOB}[10m]) > 0",
         minutes: 15,
         severity: WARNING,
-        summary: "Group {{ $labels.group }} has no members, and its lag grows.",
-        remedy: "Start its consumers before retention deletes the unread records. If the group is no \
+        summary: "Consumer group {{ $labels.group }} has no members, and its lag is growing.",
+        remedy: "Start the group's consumers before retention deletes the unread records. If the group is no \
             longer needed, run `raftline group delete GROUP`.",
     },
     Alert {
@@ -189,16 +196,19 @@ const ALERTS: &[Alert] = &[
         minutes: 5,
         severity: WARNING,
         summary: "{{ $labels.instance }} cannot write to the audit log.",
-        remedy: "Bring back a leader for the topic `__audit`: see `raftline cluster health`. Keep this broker's log \
-         output: if the broker stops, that output is the only copy of the pending audit events.",
+        remedy: "Run `raftline cluster health` to see why the topic `__audit` has no leader, and start the \
+            brokers that are down. Save this broker's log output: the waiting audit events are also logged \
+            there, and no other copy survives if the broker stops.",
     },
     Alert {
         name: "Alarm",
         query: "increase(raftline_alarms_total{JOB}[1h]) > 0",
         minutes: 0,
         severity: CRITICAL,
-        summary: "{{ $labels.instance }} detected an invariant violation, caused by a bug or a faulty peer or disk.",
-        remedy: "Keep the broker's log output and a copy of its data directory. Run `raftline log verify DIR` and \
-         `raftline log diff DIR DIR`, and include the results in a bug report.",
+        summary: "An internal consistency check failed on {{ $labels.instance }}. The cause is a bug, or bad \
+            data from another broker or the disk.",
+        remedy: "Save the broker's log output and a copy of its data directory. Check the copy with \
+            `raftline log verify DIR`, and compare it with another broker's data directory with `raftline \
+            log diff DIR DIR`. Include the results in a bug report.",
     },
 ];

@@ -50,8 +50,8 @@ pub(crate) const METRICS: [MetricKey; 86] = [
         "raftline_certificate_expiry_timestamp_seconds",
         Gauge,
         &["file"],
-        "Expiry time of the first certificate to expire in each file (server, peer, ca, client-ca), in seconds \
-         since 1970.",
+        "Earliest expiry time of the certificates in a file, in seconds since 1970. The file label is \
+         server, peer, ca or client-ca.",
     ),
     key(
         "raftline_logins",
@@ -71,7 +71,7 @@ pub(crate) const METRICS: [MetricKey; 86] = [
         "raftline_quota_request_seconds",
         Counter,
         &[],
-        "Request time counted against request_percentage quotas.",
+        "Request processing time that was counted against clients' request_percentage quotas.",
     ),
     key(
         "raftline_quota_connections_closed",
@@ -90,10 +90,11 @@ pub(crate) const METRICS: [MetricKey; 86] = [
         "raftline_feature_level",
         Gauge,
         &[],
-        "The cluster's feature level, which determines the data formats it may write.",
+        "The cluster's feature level, which is similar to Kafka's metadata.version. It determines which data \
+         formats the brokers may write.",
     ),
-    key("raftline_topics", Gauge, &[], "Topics of the cluster."),
-    key("raftline_partitions", Gauge, &[], "Partitions of the cluster."),
+    key("raftline_topics", Gauge, &[], "Number of topics in the cluster."),
+    key("raftline_partitions", Gauge, &[], "Number of partitions in the cluster."),
     key("raftline_partitions_leaderless", Gauge, &[], "Partitions with no leader known to this broker."),
     key("raftline_partitions_led", Gauge, &[], "Partitions that this broker leads."),
     key(
@@ -114,110 +115,133 @@ pub(crate) const METRICS: [MetricKey; 86] = [
         "raftline_received_records",
         Counter,
         &["topic"],
-        "Records produced to partitions that this broker leads. A few of them may have been rejected afterwards. \
-         Topics beyond --metrics-series-max are aggregated as (others).",
+        "Records received from producers for partitions that this broker leads. The count can include a few \
+         records that were then rejected. Topics over the --metrics-series-max limit are summed under the \
+         name (others).",
     ),
     key(
         "raftline_received_bytes",
         Counter,
         &["topic"],
-        "Bytes produced to partitions that this broker leads, as sent (compressed).",
+        "Bytes received from producers for partitions that this broker leads. For a compressed batch, the \
+         compressed size counts.",
     ),
-    key("raftline_sent_records", Counter, &["topic"], "Records sent to consumers, counted in whole batches."),
+    key(
+        "raftline_sent_records",
+        Counter,
+        &["topic"],
+        "Records sent to consumers. Every record of a sent batch counts, even if the consumer skips it.",
+    ),
     key("raftline_sent_bytes", Counter, &["topic"], "Bytes sent to consumers."),
     key(
         "raftline_request_duration_seconds",
         Histogram,
         &["door", "work"],
-        "Time from accepting a request until its response is ready, including a fetch's wait for records. The \
-         door label names the API (kafka, grpc, http or brokers); the work label is produce, fetch, groups, \
-         describe or alter.",
+        "Time from accepting a request until its response is ready, including the time that a fetch waits \
+         for records. The label `door` is the API: kafka, grpc, http or brokers. The label `work` is the \
+         kind of request: produce, fetch, groups, describe or alter.",
     ),
     key(
         "raftline_api_duration_seconds",
         Histogram,
         &["door", "api"],
-        "Request duration by API name. Its count is the number of requests.",
+        "Request duration by request type, such as Produce or Fetch. The histogram's count is the number of \
+         requests.",
     ),
     key(
         "raftline_api_errors",
         Counter,
         &["door", "api"],
-        "Responses with an error, including errors for one partition, topic or group. Clients recover from \
-         most automatically.",
+        "Responses that contain an error, even if it affects only one partition, topic or group. Clients \
+         recover from most of these errors automatically.",
     ),
     key(
         "raftline_topic_commit_latency_seconds",
         Histogram,
         &["topic"],
-        "Time from a batch's arrival until it can be acknowledged, which by default is when it is committed. Not \
-         reported for topics beyond --metrics-series-max.",
+        "Time from the arrival of a produced batch until the broker can acknowledge it. By default, that is \
+         when a majority of the replicas have fsynced it. Not reported for topics over the \
+         --metrics-series-max limit.",
     ),
     key(
         "raftline_topic_end_to_end_latency_seconds",
         Histogram,
         &["topic"],
-        "Time from a batch's arrival until a consumer first fetches it from this broker. If a partition has more \
-         than 16 unread batches, consecutive batches share one arrival time.",
+        "Time from the arrival of a produced batch until a consumer first fetches it from this broker. The \
+         value is approximate while a partition has more than 16 unread batches, because several batches \
+         then share one recorded arrival time.",
     ),
     key(
         "raftline_topic_size_bytes",
         Gauge,
         &["topic"],
-        "Size of a topic's replicas on this broker. Only the largest topics are reported individually, and zeros \
-         are omitted. The same applies to the next three metrics.",
+        "Size of a topic's replicas on this broker. Empty topics are omitted. The smallest topics are summed \
+         under the name (others) if the number of topics exceeds --metrics-series-max.",
     ),
-    key("raftline_topic_partitions_led", Gauge, &["topic"], "Partitions of a topic that this broker leads."),
+    key(
+        "raftline_topic_partitions_led",
+        Gauge,
+        &["topic"],
+        "Partitions of a topic that this broker leads. Topics with a count of 0 are omitted, and topics over \
+         the --metrics-series-max limit are summed under the name (others).",
+    ),
     key(
         "raftline_topic_partitions_under_replicated",
         Gauge,
         &["topic"],
-        "Partitions of a topic that this broker leads and that have an out-of-sync replica.",
+        "Under-replicated partitions of a topic, among those that this broker leads. Topics with a count of \
+         0 are omitted, and topics over the --metrics-series-max limit are summed under the name (others).",
     ),
     key(
         "raftline_topic_partitions_leaderless",
         Gauge,
         &["topic"],
-        "Partitions of a topic with no leader known to this broker.",
+        "Partitions of a topic with no leader known to this broker. Topics with a count of 0 are omitted, \
+         and topics over the --metrics-series-max limit are summed under the name (others).",
     ),
     key(
         "raftline_peer_in_flight_bytes",
         Gauge,
         &["peer"],
-        "Log entries (record batches) that were sent to another broker and that it has not acknowledged yet.",
+        "Bytes of replication data that this broker has sent to another broker and that the other broker has \
+         not confirmed yet.",
     ),
     key(
         "raftline_memory_budget_used_bytes",
         Gauge,
         &["budget"],
-        "Memory in use, by budget: batches that wait for a majority (produce), incoming requests (kafka_frames, \
-         grpc_messages, grpc_read_ahead, http_bodies), queues of partition threads (inboxes), data for other \
-         brokers (peers) and data for consumers (reads). A batch may count in several budgets.",
+        "Memory in use, by purpose. Each purpose has its own limit, called a budget. produce: batches \
+         waiting to be replicated. kafka_frames, grpc_messages, grpc_read_ahead and http_bodies: incoming \
+         requests. inboxes: queues of the partition threads. peers: data for other brokers. reads: data for \
+         consumers. One batch can count in several budgets.",
     ),
     key(
         "raftline_memory_budget_max_bytes",
         Gauge,
         &["budget"],
-        "Limit of each memory budget. Work that needs more memory waits.",
+        "Memory limit for each purpose in raftline_memory_budget_used_bytes. When a limit is reached, work \
+         that needs more of that memory waits.",
     ),
     key(
         "raftline_shard_inbox_events_max",
         Gauge,
         &[],
-        "Maximum number of events that can be queued for a partition thread (shard).",
+        "Maximum number of events, such as requests and replication messages, that can be queued for a \
+         partition thread (shard).",
     ),
     key(
         "raftline_log_deferred_reads",
         Counter,
         &[],
-        "Log reads moved to another thread because they were large or not in the page cache.",
+        "Reads of partition logs that ran on a background thread, because they were large or the data was \
+         not in the page cache.",
     ),
     key(
         "raftline_page_cache_missed_bytes",
         Counter,
         &[],
-        "Bytes that the process read from disk, including the scrubber's reads; 0 if the kernel does not \
-         count them.",
+        "Bytes that the broker read from disk instead of the page cache, including reads for background \
+         checksum verification. 0 if the kernel does not report this figure.",
     ),
     key(
         "raftline_requests_denied",
@@ -229,24 +253,25 @@ pub(crate) const METRICS: [MetricKey; 86] = [
         "raftline_partition_refusals",
         Counter,
         &["reason"],
-        "Produce, read and delete requests that partitions on this broker rejected. not_leader is common \
-         after a leader change, and clients retry it. outcome_unknown means that the request may have \
-         succeeded.",
+        "Produce, fetch and delete-records requests that partitions on this broker rejected. The reason \
+         not_leader is common after a leader change, and clients retry automatically. The reason \
+         outcome_unknown means that the request may still have succeeded.",
     ),
-    key("raftline_connections", Gauge, &["door"], "Open connections."),
-    key("raftline_connections_max", Gauge, &["door"], "Maximum number of connections."),
+    key("raftline_connections", Gauge, &["door"], "Open connections, by API."),
+    key("raftline_connections_max", Gauge, &["door"], "Maximum number of open connections, by API."),
     key(
         "raftline_connections_refused",
         Counter,
         &["door"],
-        "Connections that could not be accepted at once, because the connection limit or the file descriptor \
-         limit was reached.",
+        "Connections that the broker could not accept immediately, because it had reached its connection \
+         limit or file descriptor limit.",
     ),
     key(
         "raftline_shard_turn_duration_seconds",
         Histogram,
         &[],
-        "Time that a partition thread (shard) spent on one batch of events.",
+        "Duration of one event loop iteration of a partition thread (shard), in which it processes queued \
+         requests and replication messages.",
     ),
     key(
         "raftline_shard_busy_seconds",
@@ -254,46 +279,53 @@ pub(crate) const METRICS: [MetricKey; 86] = [
         &["shard"],
         "Busy time of a partition thread (shard). A rate of 1 means that the thread is saturated.",
     ),
-    key("raftline_shard_inbox_events", Gauge, &["shard"], "Events queued for a partition thread (shard)."),
+    key(
+        "raftline_shard_inbox_events",
+        Gauge,
+        &["shard"],
+        "Events, such as requests and replication messages, that are queued for a partition thread (shard).",
+    ),
     key(
         "raftline_sync_duration_seconds",
         Histogram,
         &[],
-        "Time to fsync the recent writes of all partitions that one partition thread (shard) serves.",
+        "Duration of one batch of fsyncs. A batch covers the recent writes of all partitions on one \
+         partition thread (shard).",
     ),
     key(
         "raftline_synced_files",
         Counter,
         &[],
-        "Files fsynced to make log entries or Raft votes durable. The write-ahead journal, which many partitions \
-         share, counts as one file.",
+        "File fsyncs for partition data and Raft election state. An fsync of the shared write-ahead journal \
+         counts once, even if it covers many partitions.",
     ),
     key(
         "raftline_produce_window_bytes",
         Gauge,
         &[],
-        "Limit on produced bytes that are waiting for a majority. It shrinks while fsyncs are slow.",
+        "Current limit on the bytes that this broker has accepted from producers but not yet replicated to a \
+         majority. The broker lowers the limit while fsyncs are slow.",
     ),
     key(
         "raftline_journaled_appends",
         Counter,
         &[],
-        "Times that a log's new entries were made durable through the shared write-ahead journal, which saves an \
-         fsync of the log's own file.",
+        "Appends to partition logs that were made durable through the shared write-ahead journal. One fsync \
+         of the journal replaces a separate fsync for each partition.",
     ),
     key(
         "raftline_log_appended_bytes",
         Counter,
         &[],
-        "Bytes written to partition logs, as leader or follower. Divide by the number of fsyncs for the \
-         bytes per fsync.",
+        "Bytes written to partition logs, as leader or follower. Divide by the number of fsyncs to get the \
+         average bytes per fsync.",
     ),
     key(
         "raftline_log_fetched_bytes",
         Counter,
         &[],
-        "Bytes read from logs for consumers and group coordinators, including bytes that did not fit in a \
-         response.",
+        "Bytes read from partition logs for consumers and group coordinators. Includes bytes that were read \
+         but not sent because the response was full.",
     ),
     key("raftline_elections", Counter, &[], "Elections started by replicas on this broker."),
     key(
@@ -306,20 +338,23 @@ pub(crate) const METRICS: [MetricKey; 86] = [
         "raftline_leadership_transfers",
         Counter,
         &[],
-        "Requested leadership transfers that this broker started.",
+        "Times that this broker started to transfer a leadership to another broker because a transfer was \
+         requested.",
     ),
     key(
         "raftline_alarms",
         Counter,
         &["kind"],
-        "Failed internal consistency checks, which indicate a bug or bad data from a peer or disk. The kind is \
-         offset_gap, raft, record_ignored or unexpected. Each failure is logged.",
+        "Failed internal consistency checks. A failure indicates a bug, or bad data from another broker or \
+         the disk. Each failure is logged. The label `kind` is offset_gap, raft, record_ignored or \
+         unexpected.",
     ),
     key(
         "raftline_messages_dropped",
         Counter,
         &["reason"],
-        "Messages between brokers that were dropped without a response. Required messages are resent.",
+        "Messages between brokers that this broker dropped without a response. The sender resends any \
+         message that is still needed.",
     ),
     key(
         "raftline_peer_up",
@@ -332,41 +367,44 @@ pub(crate) const METRICS: [MetricKey; 86] = [
         "raftline_follower_lag_entries",
         Gauge,
         &["partition", "peer"],
-        "Log entries (record batches) that a follower lacks, for the ten most lagging partitions that this broker \
-         leads.",
+        "Number of log entries (record batches) by which a follower is behind. Reported for the ten most \
+         lagging partitions that this broker leads.",
     ),
     key(
         "raftline_follower_in_flight_bytes",
         Gauge,
         &["partition", "peer"],
-        "Unacknowledged data sent to a follower, for the ten most lagging partitions.",
+        "Bytes that were sent to a follower and that it has not confirmed yet. Reported for the ten most \
+         lagging partitions that this broker leads.",
     ),
     key(
         "raftline_follower_probed",
         Gauge,
         &["partition", "peer"],
-        "1 while the leader probes for the point where a follower's log matches its own, for the ten most \
-         lagging partitions.",
+        "1 while this broker searches for the last entry that a follower's log has in common with its own, \
+         so that replication can resume there. Reported for the ten most lagging partitions that this broker \
+         leads.",
     ),
     key(
         "raftline_follower_unanswered_seconds",
         Gauge,
         &["partition", "peer"],
-        "Time for which a follower has not responded, for the ten most lagging partitions.",
+        "How long this broker has been waiting for a follower's response. Reported for the ten most lagging \
+         partitions that this broker leads.",
     ),
     key(
         "raftline_follower_consecutive_errors",
         Gauge,
         &["partition", "peer"],
-        "Replication requests that a follower rejected or did not answer since it last accepted one, for the ten \
-         most lagging partitions.",
+        "Consecutive replication requests that a follower rejected or did not answer. Reported for the ten \
+         most lagging partitions that this broker leads.",
     ),
     key(
         "raftline_peer_lag_entries",
         Gauge,
         &["peer"],
-        "Log entries (record batches) that another broker lacks, in the partitions that this broker leads. The \
-         value is up to one second old.",
+        "Number of log entries (record batches) by which another broker is behind, summed over the \
+         partitions that this broker leads. The value is up to one second old.",
     ),
     key(
         "raftline_peer_round_trip_seconds",
@@ -389,25 +427,31 @@ pub(crate) const METRICS: [MetricKey; 86] = [
         "raftline_group_members",
         Gauge,
         &["group"],
-        "Members of a consumer group, reported by its coordinator. Groups beyond --metrics-series-max, \
-         ranked by commit activity, are aggregated as (others).",
+        "Members of a consumer group, reported by the group's coordinator. If there are more groups than \
+         --metrics-series-max, those that commit least often are summed under the name (others).",
     ),
     key(
         "raftline_group_lag_records",
         Gauge,
         &["group"],
-        "Consumer lag of a group in records, summed over the partitions where it has a committed offset. Omitted \
-         while one of those partitions has no leader. Groups beyond --metrics-series-max are summed as (others) if \
-         there are at most 1,000 such groups.",
+        "Consumer lag of a group in records, summed over the partitions where it has a committed offset. \
+         Omitted while one of those partitions has no leader. Groups over the --metrics-series-max limit are \
+         summed under the name (others). That sum is omitted if it would cover more than 1,000 groups.",
     ),
-    key("raftline_schemas", Gauge, &[], "Schemas that the cluster holds."),
-    key("raftline_schema_subjects", Gauge, &[], "Subjects with a version that is not marked as deleted."),
+    key("raftline_schemas", Gauge, &[], "Number of schemas in the schema registry."),
+    key(
+        "raftline_schema_subjects",
+        Gauge,
+        &[],
+        "Number of schema registry subjects that have at least one version that is not deleted.",
+    ),
     key("raftline_schema_text_bytes", Gauge, &[], "Total size of all schema texts."),
     key(
         "raftline_clock_doubted",
         Gauge,
         &[],
-        "1 if this broker distrusts its wall clock and has paused time-based retention, else 0.",
+        "1 if this broker has paused time-based retention because its clock jumped or differs from the other \
+         brokers' clocks, else 0.",
     ),
     key(
         "raftline_memory_limit_bytes",
@@ -419,12 +463,12 @@ pub(crate) const METRICS: [MetricKey; 86] = [
         "process_resident_memory_bytes",
         Gauge,
         &[],
-        "Resident memory of the process, including mapped log pages.",
+        "Resident memory of the process, including memory-mapped pages of partition logs.",
     ),
     key("process_virtual_memory_bytes", Gauge, &[], "Virtual memory size of the process."),
     key("process_cpu_seconds", Counter, &[], "Processor time of the process."),
     key("process_start_time_seconds", Gauge, &[], "Start time of the process, in seconds since 1970."),
-    key("process_open_fds", Gauge, &[], "Open descriptors."),
+    key("process_open_fds", Gauge, &[], "Number of open file descriptors."),
     key("process_max_fds", Gauge, &[], "Maximum number of open file descriptors."),
     key("process_threads", Gauge, &[], "Threads of the process."),
 ];

@@ -22,8 +22,8 @@ pub const CORDONED_LOG_DIRS: ConfigKey = ConfigKey {
     kind: ConfigKind::List,
     default: ConfigDefault::Value(""),
     values: ValidValues::Free("*, the broker's data directory, or empty"),
-    documentation: "Set to the broker's data directory or * to cordon the broker: it keeps its replicas but receives no \
-     new ones.",
+    documentation: "Set this to * or to the broker's data directory to cordon the broker. A cordoned broker \
+        keeps its replicas but is assigned no new ones.",
 };
 
 /// The config that ranks brokers as preferred leaders. Kafka has no equivalent.
@@ -32,8 +32,9 @@ pub const LEADER_PRIORITY: ConfigKey = ConfigKey {
     kind: ConfigKind::Int,
     default: ConfigDefault::Value("100"),
     values: ValidValues::Integer { min: 0, max: 1000 },
-    documentation: "The replica on the broker with the highest priority is the preferred leader. With 0, the broker leads \
-     only when no other can.",
+    documentation: "This broker's priority for leading partitions. A partition's preferred leader is the \
+        replica whose broker has the highest priority. A broker with priority 0 leads a partition only if no \
+        other broker can.",
 };
 
 /// All runtime broker configs, sorted by name.
@@ -51,8 +52,8 @@ const fn throttle(name: &'static str) -> ConfigKey {
         kind: ConfigKind::Long,
         default: ConfigDefault::Value("9223372036854775807"),
         values: ValidValues::Integer { min: 0, max: i64::MAX },
-        documentation: "Accepted but has no effect: lagging replicas catch up with the capacity that producers leave \
-         unused.",
+        documentation: "Accepted but has no effect: Raftline throttles lagging replicas automatically, so \
+            that they use only the capacity that producers do not need.",
     }
 }
 

@@ -32,7 +32,7 @@ pub(crate) const MAX_MESSAGE_BYTES: ConfigKey = key(
     Int,
     Value("1048588"),
     Integer { min: 1, max: BATCH_BYTES_MAX as i64 },
-    "The maximum size of a record batch, in bytes as sent (compressed).",
+    "The maximum size of a record batch, in bytes. For a compressed batch, the compressed size counts.",
 );
 
 pub(super) const MESSAGE_TIMESTAMP_TYPE: ConfigKey = key(
@@ -40,7 +40,8 @@ pub(super) const MESSAGE_TIMESTAMP_TYPE: ConfigKey = key(
     Text,
     Value("CreateTime"),
     Words(&["CreateTime", "LogAppendTime"]),
-    "Whether record timestamps are set by the producer or by the broker when it appends the batch.",
+    "The source of record timestamps. CreateTime keeps the producer's timestamps. LogAppendTime uses the \
+     time at which the broker appends the batch.",
 );
 
 pub(super) const MESSAGE_TIMESTAMP_AFTER_MAX_MS: ConfigKey = key(
@@ -48,8 +49,8 @@ pub(super) const MESSAGE_TIMESTAMP_AFTER_MAX_MS: ConfigKey = key(
     Long,
     Value("9223372036854775807"),
     Integer { min: 0, max: i64::MAX },
-    "How many milliseconds a record's timestamp may be ahead of the broker's clock before its batch is \
-     rejected. Ignored with message.timestamp.type=LogAppendTime.",
+    "The broker rejects a batch if a record's timestamp is more than this many milliseconds ahead of the \
+     broker's clock. Ignored with message.timestamp.type=LogAppendTime.",
 );
 
 pub(super) const MESSAGE_TIMESTAMP_BEFORE_MAX_MS: ConfigKey = key(
@@ -57,8 +58,8 @@ pub(super) const MESSAGE_TIMESTAMP_BEFORE_MAX_MS: ConfigKey = key(
     Long,
     Value("9223372036854775807"),
     Integer { min: 0, max: i64::MAX },
-    "How many milliseconds a record's timestamp may be behind the broker's clock before its batch is \
-     rejected. Ignored with message.timestamp.type=LogAppendTime.",
+    "The broker rejects a batch if a record's timestamp is more than this many milliseconds behind the \
+     broker's clock. Ignored with message.timestamp.type=LogAppendTime.",
 );
 
 pub(crate) const CLEANUP_POLICY: ConfigKey = key(
@@ -66,7 +67,9 @@ pub(crate) const CLEANUP_POLICY: ConfigKey = key(
     List,
     Value("delete"),
     AnyOf(&["compact", "delete"]),
-    "What happens to old records: whole segments are deleted, by retention.ms and retention.bytes (delete), or each key's last record is kept (compact), or both.",
+    "How old records are removed. With delete, old segments are deleted according to retention.ms and \
+     retention.bytes. With compact, only the latest record of each key is kept. The two policies can be \
+     combined.",
 );
 
 pub(super) const DELETE_RETENTION_MS: ConfigKey = key(
@@ -92,8 +95,9 @@ pub(super) const MAX_COMPACTION_LAG_MS: ConfigKey = key(
     Long,
     Value("9223372036854775807"),
     Integer { min: 1, max: i64::MAX },
-    "Compaction starts when an uncompacted record's timestamp is this many milliseconds old, regardless of \
-     the uncompacted fraction. Applies only to compacted topics.",
+    "The maximum time that a record waits for compaction, in milliseconds since its timestamp. After this \
+     time, compaction starts even if min.cleanable.dirty.ratio is not reached. Applies only to compacted \
+     topics.",
 );
 
 pub(super) const MIN_COMPACTION_LAG_MS: ConfigKey = key(
@@ -101,7 +105,7 @@ pub(super) const MIN_COMPACTION_LAG_MS: ConfigKey = key(
     Long,
     Value("0"),
     Integer { min: 0, max: i64::MAX },
-    "The minimum number of milliseconds between a record's commit and its compaction. Applies only to \
+    "A record is not compacted until at least this many milliseconds after it was committed. Applies only to \
      compacted topics.",
 );
 
@@ -110,8 +114,8 @@ pub(super) const CONFLUENT_KEY_SCHEMA_VALIDATION: ConfigKey = key(
     Boolean,
     Value("false"),
     Words(&["false", "true"]),
-    "Whether to reject a batch if a record's key does not start with the id of a schema registered for it. \
-     Records without keys are accepted.",
+    "If true, each record key must start with the id of a schema that is registered under the topic's key \
+     subject. Otherwise the broker rejects the whole batch. Records without keys are accepted.",
 );
 
 pub(super) const CONFLUENT_KEY_SUBJECT_NAME_STRATEGY: ConfigKey = key(
@@ -119,7 +123,9 @@ pub(super) const CONFLUENT_KEY_SUBJECT_NAME_STRATEGY: ConfigKey = key(
     Text,
     Value(TOPIC_NAME_STRATEGY),
     Words(&SUBJECT_NAME_STRATEGIES),
-    "Which subject the schemas of keys are registered under: the topic's name and `-key`, the name of the record's type, or both names with a dash between them.",
+    "The schema registry subject that is used to validate keys. For topic orders and record type shop.Id, \
+     TopicNameStrategy uses orders-key, RecordNameStrategy uses shop.Id, and TopicRecordNameStrategy uses \
+     orders-shop.Id.",
 );
 
 pub(super) const CONFLUENT_VALUE_SCHEMA_VALIDATION: ConfigKey = key(
@@ -127,8 +133,8 @@ pub(super) const CONFLUENT_VALUE_SCHEMA_VALIDATION: ConfigKey = key(
     Boolean,
     Value("false"),
     Words(&["false", "true"]),
-    "Whether to reject a batch if a record's value does not start with the id of a schema registered for \
-     it. Records without values are accepted.",
+    "If true, each record value must start with the id of a schema that is registered under the topic's \
+     value subject. Otherwise the broker rejects the whole batch. Records without values are accepted.",
 );
 
 pub(super) const CONFLUENT_VALUE_SUBJECT_NAME_STRATEGY: ConfigKey = key(
@@ -136,7 +142,9 @@ pub(super) const CONFLUENT_VALUE_SUBJECT_NAME_STRATEGY: ConfigKey = key(
     Text,
     Value(TOPIC_NAME_STRATEGY),
     Words(&SUBJECT_NAME_STRATEGIES),
-    "Which subject the schemas of values are registered under: the topic's name and `-value`, the name of the record's type, or both names with a dash between them.",
+    "The schema registry subject that is used to validate values. For topic orders and record type \
+     shop.Order, TopicNameStrategy uses orders-value, RecordNameStrategy uses shop.Order, and \
+     TopicRecordNameStrategy uses orders-shop.Order.",
 );
 
 const TOPIC_NAME_STRATEGY: &str = "io.confluent.kafka.serializers.subject.TopicNameStrategy";
@@ -153,9 +161,9 @@ pub(super) const MIN_INSYNC_REPLICAS: ConfigKey = key(
     Int,
     ReplicasAwaited,
     Integer { min: 1, max: VOTERS_MAX as i64 },
-    "The minimum number of replicas that have a record when acks=all is acknowledged. Raftline always \
-     waits for a majority, or for one replica if raftline.durability is leader or none. Larger values are \
-     rejected.",
+    "The minimum number of replicas that must have a record before an acks=all request is acknowledged. \
+     Raftline always waits for a majority of the replicas, so it rejects a value above the majority. If \
+     raftline.durability is leader or none, the only valid value is 1.",
 );
 
 pub(super) const RAFTLINE_DURABILITY: ConfigKey = key(
@@ -163,7 +171,9 @@ pub(super) const RAFTLINE_DURABILITY: ConfigKey = key(
     Text,
     Value("quorum"),
     Words(&["quorum", "memory", "leader", "none"]),
-    "When a Kafka producer's acks=all is answered: once a majority has the records on stable storage (quorum) or in memory (memory), once the leader has them on stable storage (leader), or as soon as they have an offset (none).",
+    "What the broker waits for before it acknowledges a Kafka producer's acks=all request. quorum: a \
+     majority of the replicas have fsynced the records. memory: a majority have the records in memory. \
+     leader: the leader has fsynced the records. none: the leader has assigned their offsets.",
 );
 
 /// The config that controls whether compressed batches are validated. It may be set at any feature level. That is safe
@@ -181,8 +191,8 @@ pub(super) const RETENTION_BYTES: ConfigKey = key(
     Long,
     Value("-1"),
     Integer { min: -1, max: i64::MAX },
-    "The oldest segments of a partition are deleted as long as more than this many bytes would remain; -1 \
-     means no limit.",
+    "The amount of data to retain per partition, in bytes; -1 means no limit. The oldest segment is deleted \
+     when the other segments together exceed this size.",
 );
 
 pub(super) const RETENTION_MS: ConfigKey = key(
@@ -190,7 +200,8 @@ pub(super) const RETENTION_MS: ConfigKey = key(
     Long,
     Value("604800000"),
     Integer { min: -1, max: i64::MAX },
-    "Whole segments whose newest record is older than this many milliseconds are deleted; -1 keeps them for ever.",
+    "How long records are retained, in milliseconds; -1 means no limit. A segment is deleted when its newest \
+     record is older than this.",
 );
 
 pub(super) const SEGMENT_BYTES: ConfigKey = key(
@@ -198,7 +209,8 @@ pub(super) const SEGMENT_BYTES: ConfigKey = key(
     Int,
     Value("67108864"),
     Integer { min: 4096, max: 1 << 30 },
-    "A segment of a partition's log is sealed once it has this many bytes. Retention deletes whole segments.",
+    "The size in bytes at which a partition's log rolls to a new segment file. Retention deletes whole \
+     segments.",
 );
 
 pub(super) const SEGMENT_MS: ConfigKey = key(
@@ -206,7 +218,8 @@ pub(super) const SEGMENT_MS: ConfigKey = key(
     Long,
     Value("604800000"),
     Integer { min: 1, max: i64::MAX },
-    "A segment is sealed before a batch that is more than this many milliseconds younger than the segment's first one, by the records' own times.",
+    "The time in milliseconds after which a partition's log rolls to a new segment file. The time is \
+     measured by record timestamps, from the segment's first batch to the batch being appended.",
 );
 
 /// All topic configs, sorted by name.
@@ -257,16 +270,16 @@ pub const CONFIG_KEYS: [ConfigKey; 39] = [
         Long,
         Value("1"),
         Integer { min: 1, max: i64::MAX },
-        "The maximum number of records between fsyncs. Raftline starts an fsync after every write, which \
-         satisfies any value.",
+        "The maximum number of records between fsyncs. The value makes no difference, because Raftline \
+         starts an fsync after every write.",
     ),
     key(
         "flush.ms",
         Long,
         Value("0"),
         Integer { min: 0, max: i64::MAX },
-        "The maximum number of milliseconds between fsyncs. Raftline starts an fsync after every write, \
-         which satisfies any value.",
+        "The maximum number of milliseconds between fsyncs. The value makes no difference, because Raftline \
+         starts an fsync after every write.",
     ),
     key(
         "follower.replication.throttled.replicas",
@@ -280,7 +293,7 @@ pub const CONFIG_KEYS: [ConfigKey; 39] = [
         Int,
         Value("4096"),
         Integer { min: 0, max: i32::MAX as i64 },
-        "Accepted but has no effect: the index has one entry per 16 KiB.",
+        "Accepted but has no effect: a segment's index always has one entry per 16 KiB of data.",
     ),
     key(
         "leader.replication.throttled.replicas",
@@ -294,14 +307,14 @@ pub const CONFIG_KEYS: [ConfigKey; 39] = [
         Long,
         "-2",
         "there is no remote storage, so all data is local",
-        "The local retention size. -2 means the value of retention.bytes.",
+        "Accepted only as -2, which means that retention.bytes applies: Raftline has no tiered storage.",
     ),
     only(
         "local.retention.ms",
         Long,
         "-2",
         "there is no remote storage, so all data is local",
-        "The local retention time. -2 means the value of retention.ms.",
+        "Accepted only as -2, which means that retention.ms applies: Raftline has no tiered storage.",
     ),
     MAX_COMPACTION_LAG_MS,
     MAX_MESSAGE_BYTES,
@@ -316,7 +329,7 @@ pub const CONFIG_KEYS: [ConfigKey; 39] = [
         Boolean,
         Value("false"),
         Words(&["false", "true"]),
-        "Accepted but has no effect: disk space for segments is always preallocated in steps.",
+        "Accepted but has no effect: Raftline always preallocates disk space as a segment grows.",
     ),
     RAFTLINE_DURABILITY,
     RAFTLINE_VALIDATE_COMPRESSED,
@@ -349,14 +362,14 @@ pub const CONFIG_KEYS: [ConfigKey; 39] = [
         Int,
         Value("10485760"),
         Integer { min: 4, max: i32::MAX as i64 },
-        "Accepted but has no effect: the index is in memory and has no file.",
+        "Accepted but has no effect: Raftline keeps segment indexes in memory and has no index files.",
     ),
     key(
         "segment.jitter.ms",
         Long,
         Value("0"),
         Integer { min: 0, max: i64::MAX },
-        "Accepted but has no effect: segments are sealed without jitter.",
+        "Accepted but has no effect: Raftline applies no random jitter to segment.ms.",
     ),
     SEGMENT_MS,
     only(
