@@ -58,7 +58,7 @@ pub const PREFERRED_AT_ONCE: usize = 16;
 /// or is given new preferred leaders.
 pub const PREFERRED_CHECKS_PER_WAIT: u32 = 10;
 
-/// The highest feature level that this version supports. docs/decisions/0013 lists the data formats that each level
+/// The highest feature level that this version supports. docs/upgrades.md lists the data formats that each level
 /// adds. A format is not written to disk or sent to a peer before the cluster reaches its level.
 pub const FEATURE_LEVEL_MAX: u32 = 10;
 
