@@ -5,7 +5,7 @@ mod common;
 
 use common::three::{ThreeBrokers, until_said};
 use std::os::unix::fs::FileExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 #[test]
 fn a_broker_recovers_from_a_flipped_bit_in_any_file_after_a_crash() {
@@ -25,17 +25,19 @@ fn a_damaged_last_entry_is_replicated_again_and_leaves_only_a_warning() {
     let directory = three.data_dir(3);
     let floors = directory.join("shard-0/floors");
     let mut written = Vec::new();
-    // The bit must be inside the entry, and the leader must have received the acknowledgement. That can take a few attempts.
-    let has_warned = (0..20).any(|number| {
+    // Broker 3 must be a follower whose acknowledgement has reached the leader. That can take a few attempts.
+    let has_warned = (1_000_000..1_000_020).any(|number| {
         let synced_floors = std::fs::read(&floors).expect("readable");
         written.push(number);
         three.write("t", &format!("{number}\n"));
+        let find_record = || find_in_files(&directory.join("groups/1"), number.to_string().as_bytes());
+        until_said("true", || find_record().is_some().to_string());
         three.until_healthy();
         three.kill(3);
         std::fs::write(&floors, synced_floors).expect("written");
-        let segments = common::files_below(&directory.join("groups/1"));
-        let last = segments.iter().filter(|path| path.extension() == Some("segment".as_ref())).max();
-        flip(last.expect("a segment"), true, u64::from(number) + 1);
+        let (segment, at) = find_record().expect("the record is still there");
+        let segment = std::fs::File::options().write(true).open(segment).expect("writable");
+        segment.write_all_at(b"0", at).expect("written");
         three.start_one(3, &["--shards", "1"]);
         until_said("\"healthy\":true", || three.run(&["cluster", "health"]).1.to_string())
             .contains("damaged log tail")
@@ -103,6 +105,14 @@ fn flip_a_bit_in_each_file(outage: Outage) {
     }
     three.kill(1);
     assert_eq!(three.numbers(), written);
+}
+
+/// Returns the first file below `directory` that contains `wanted`, and the position in it.
+fn find_in_files(directory: &Path, wanted: &[u8]) -> Option<(PathBuf, u64)> {
+    common::files_below(directory).into_iter().find_map(|path| {
+        let at = memchr::memmem::find(&std::fs::read(&path).ok()?, wanted)?;
+        Some((path, at as u64))
+    })
 }
 
 fn has_ended(process: u32) -> bool {

@@ -108,7 +108,7 @@ fn json_lines_are_read_as_other_tools_write_them() {
     let seconds = "{\"value\": \"x\", \"timestamp\": 1798556394}\n".repeat(2);
     produce("t --json", seconds.as_bytes()).says(0, &["line 1 of in.jsonl", "1970", "in seconds"]);
     produce("t --json", b"{\"value\": 1}\n{\"value\": \"K\xf6ln\"}\n")
-        .says(1, &["line 2 of in.jsonl", "save it as"]);
+        .says(1, &["line 2 of in.jsonl", "save the input as UTF-8"]);
     produce("t --json", b"[\n{\"value\": 1}\n]\n").says(1, &["one JSON object per line"]);
 
     run_on(&broker, "schema register o", "order.avsc", AVRO).ok();

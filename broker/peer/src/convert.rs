@@ -554,7 +554,10 @@ mod tests {
         assert!(decode_body(None).contains("without a body"));
         assert!(decode_body(vote(1, None)).contains("`last` is missing"));
         let last = Some(pb::EntryId { term: 1, index: u64::MAX });
-        assert!(decode_body(vote(1, last)).contains("`last` of a peer's message is 18446744073709551615"));
+        assert!(
+            decode_body(vote(1, last))
+                .contains(&format!("`last` of a message for Raft group {GROUP} is {}", u64::MAX))
+        );
         let last = Some(pb::EntryId::default());
         assert!(decode_body(vote(u64::MAX, last)).contains("`term`"));
         let reply = Some(Body::AppendReply(pb::AppendReply { term: 1, result: None, round: 0 }));

@@ -170,7 +170,7 @@ mod tests {
     #[test]
     fn oversized_expressions_are_rejected() {
         let automaton = "the expression is too complex: compiling it would exceed 1048576 bytes \
-             or take too long to build";
+             or take too long";
         let letters: String = ('a'..='z').flat_map(|letter| [letter, '*']).collect();
         for text in [
             "(a{1000}){1000}",
