@@ -98,7 +98,7 @@ impl AvroReader {
                 let part = if of == "array" { "items" } else { "values" };
                 let inner = attributes
                     .get(part)
-                    .ok_or_else(|| invalid(format!("the schema of a {of} has no `{part}`")))?;
+                    .ok_or_else(|| invalid(format!("the {of} schema has no `{part}`")))?;
                 let inner = self.schema(inner, within)?;
                 Ok(self.add(if of == "array" { Type::Array(inner) } else { Type::Map(inner) }))
             }
@@ -132,7 +132,7 @@ impl AvroReader {
 
     fn named_type(&mut self, of: &str, attributes: &Attributes, within: &str) -> Result<TypeId, SchemaError> {
         let name =
-            text(attributes, "name").ok_or_else(|| invalid(format!("the schema of a {of} has no `name`")))?;
+            text(attributes, "name").ok_or_else(|| invalid(format!("the {of} schema has no `name`")))?;
         let full = full_name(name, text(attributes, "namespace").unwrap_or(within));
         check_name(&full, self.validation)?;
         if PRIMITIVES.contains(&full.as_str()) {
