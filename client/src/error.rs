@@ -369,7 +369,7 @@ pub enum AdminError {
         may_be_done: bool,
     },
     /// The broker did not respond.
-    #[error("node {node} does not answer ({reason}): check that it is running and reachable")]
+    #[error("broker {node} does not answer ({reason}): check that it is running and reachable")]
     NodeSilent {
         /// The broker's node id.
         node: u32,
@@ -377,7 +377,7 @@ pub enum AdminError {
         reason: String,
     },
     /// The cluster has no such node.
-    #[error("the cluster has no node {asked}: its nodes are {known:?}")]
+    #[error("the cluster has no broker {asked}: its brokers are {known:?}")]
     UnknownNode {
         asked: u32,
         /// The ids of the cluster's brokers.

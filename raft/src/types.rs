@@ -439,8 +439,8 @@ impl fmt::Display for Alarm {
         match self {
             Self::TwoLeaders { term, known, other } => write!(
                 formatter,
-                "nodes {known} and {other} both claim to lead term {term}: check that each node id is used by \
-                 only one process, and that no data directory is a copy"
+                "brokers {known} and {other} both claim to lead term {term}: check that each broker id is \
+                 used by only one process, and that no data directory is a copy"
             ),
             Self::TruncateCommitted { from, commit } => write!(
                 formatter,
@@ -450,32 +450,32 @@ impl fmt::Display for Alarm {
             ),
             Self::MatchPastEnd { node, claimed, last } => write!(
                 formatter,
-                "node {node} acknowledged entries through index {claimed}, but the leader's log ends at index \
-                 {last}. This is a bug in Raftline: keep the logs of both nodes and report it"
+                "broker {node} acknowledged entries through index {claimed}, but the leader's log ends at \
+                 index {last}. This is a bug in Raftline: keep the logs of both brokers and report it"
             ),
             Self::Lost { leader, vouched, last } => write!(
                 formatter,
-                "the disk lost acknowledged entries: this replica acknowledged entry {} of term {} to node \
-                 {leader}, but its log ends at entry {} of term {}; look at the disk for errors, and check that \
-                 it honours fsync",
+                "the disk lost acknowledged entries: this replica acknowledged entry {} of term {} to \
+                 broker {leader}, but its log ends at entry {} of term {}; look at the disk for errors, and \
+                 check that it honours fsync",
                 vouched.index, vouched.term, last.index, last.term
             ),
             Self::Torn { leader, vouched, last } => write!(
                 formatter,
-                "the disk lost the most recently acknowledged entries: this replica acknowledged entry {} of \
-                 term {} to node {leader}, but its log ended at entry {} of term {}. The missing data is being \
-                 sent again. Check the disk for errors, and that it honours fsync",
+                "the disk lost the most recently acknowledged entries: this replica acknowledged entry {} \
+                 of term {} to broker {leader}, but its log ended at entry {} of term {}. The missing data \
+                 is being sent again. Check the disk for errors, and that it honours fsync",
                 vouched.index, vouched.term, last.index, last.term
             ),
             Self::NoTermLeft { term } => write!(
                 formatter,
-                "this replica can no longer be elected, because its Raft term {term} is the highest possible: a \
-                 faulty peer has inflated the term"
+                "this replica can no longer be elected, because its Raft term {term} is the highest \
+                 possible: a faulty broker has inflated the term"
             ),
             Self::MalformedAppend { from, entry } => write!(
                 formatter,
-                "rejected entries from node {from}, because entry {} of term {} is out of order. This is a bug in \
-                 Raftline: keep that node's log and report it",
+                "rejected entries from broker {from}, because entry {} of term {} is out of order. This is \
+                 a bug in Raftline: keep that broker's log and report it",
                 entry.index, entry.term
             ),
         }

@@ -6,10 +6,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 /// The operator advice that is appended to messages about a corrupt log.
-pub const CORRUPTION_ADVICE: &str = "Check the disk for faults. Raftline repairs this replica automatically \
-     if the other replicas form a majority and the partition is not being reassigned. Otherwise, if you have \
-     an intact copy of the file, stop the broker, restore the file, and start the broker. If most of the \
-     partition's replicas stay offline, see `raftline partition recover`";
+pub const CORRUPTION_ADVICE: &str = "Check the disk for faults. Raftline normally repairs this replica from \
+    the others (docs/recovery.md). If it cannot and you have an intact copy, stop the broker, restore the \
+    file, and start the broker";
 
 /// The reason why a log could not be opened. Nothing on disk was changed.
 #[derive(Debug, thiserror::Error)]
@@ -24,8 +23,8 @@ pub enum OpenError {
     /// Bytes that were known to be durable are corrupt or missing. They are not truncated, because they may have been
     /// acknowledged.
     #[error(
-        "{}: damaged at byte {at} (log position {position}; the log was fsynced up to position {floor}): \
-         {reason}. Nothing was cut from the log. {CORRUPTION_ADVICE}",
+        "{}: damaged at byte {at}, in data that was already fsynced ({reason}). Nothing was cut from the \
+         log. {CORRUPTION_ADVICE}",
         file.display()
     )]
     Corrupt {
@@ -51,9 +50,9 @@ pub enum OpenError {
         known: u16,
     },
     /// The directory belongs to another group: it was moved or copied.
-    #[error("{}: this segment belongs to Raft group {found}, not to Raft group {expected}: the directory \
-         was moved or mixed up. Stop the broker and put the right directory back; or move this directory \
-         away, and the replica is rebuilt from the other replicas", file.display())]
+    #[error("{}: this segment belongs to Raft group {found}, not to Raft group {expected}, so the directory \
+        was moved or mixed up. Stop the broker and put the right directory back. If it is lost, move this \
+        directory away to have the replica rebuilt", file.display())]
     WrongGroup {
         file: PathBuf,
         /// The group whose log was being opened.
@@ -203,7 +202,7 @@ pub enum CompactionError {
     #[error("{}: {source}", file.display())]
     Io { file: PathBuf, source: io::Error },
     /// An input segment is corrupt.
-    #[error("{}: damaged at byte {at} (log position {position}): {reason}", file.display())]
+    #[error("{}: damaged at byte {at} ({reason})", file.display())]
     Corrupt {
         file: PathBuf,
         /// The offset within the file.
@@ -245,7 +244,7 @@ pub enum ReadError {
     #[error("{}: {source}", file.display())]
     Io { file: PathBuf, source: io::Error },
     /// Written bytes cannot be read: the file is missing or was shortened, or a sector is bad.
-    #[error("{}: bytes from {at} on (log position {position}) cannot be read: {}", file.display(), without_path(file, source))]
+    #[error("{}: cannot be read from byte {at} on: {}", file.display(), without_path(file, source))]
     Unreadable {
         file: PathBuf,
         /// The offset within the file.
@@ -255,7 +254,7 @@ pub enum ReadError {
         source: io::Error,
     },
     /// The bytes failed verification and are not served.
-    #[error("{}: damaged at byte {at} (log position {position}): {reason}", file.display())]
+    #[error("{}: damaged at byte {at} ({reason})", file.display())]
     Corrupt {
         file: PathBuf,
         /// The offset within the file.
@@ -294,7 +293,7 @@ mod tests {
         for said in ["/d/1.segment: too short", "too short"] {
             let (file, source) = (file.clone(), io::Error::other(said));
             let shown = ReadError::Unreadable { file, at: 64, position, source }.to_string();
-            assert_eq!(shown, "/d/1.segment: bytes from 64 on (log position 64) cannot be read: too short");
+            assert_eq!(shown, "/d/1.segment: cannot be read from byte 64 on: too short");
         }
     }
 }

@@ -124,19 +124,17 @@ pub enum StateError {
     /// An fsynced record is corrupt. It may hold a Raft vote, so this broker could vote twice in one term if it ignored
     /// the record.
     #[error(
-        "{}: damaged at byte {at}, in a record that was fsynced: {reason}. The record may hold this broker's vote \
-         in a Raft election, and without it the broker could vote twice. Start the broker while the other brokers \
-         form a majority, and it rebuilds the file with their help; or restore the file. If neither is possible, \
-         run `raftline cluster replace NODE`, and empty the data directory only if that succeeds",
+        "{}: damaged at byte {at}, in a record that was fsynced: {reason}. This file stores the broker's \
+         votes in Raft elections: restore the file, or start the broker while the other brokers form a \
+         majority, which rebuilds it. If neither is possible, see docs/recovery.md",
         file.display()
     )]
     Damaged { file: PathBuf, at: u64, reason: SlotError },
     /// The file was shortened, so the votes at its end are lost.
     #[error(
-        "{}: the file was shortened, to {bytes} bytes. Its end recorded how this broker voted in Raft elections, \
-         and without that the broker could vote twice. Start the broker while the other brokers form a majority, \
-         and it rebuilds the file with their help; or restore the file. If neither is possible, run `raftline \
-         cluster replace NODE`, and empty the data directory only if that succeeds",
+        "{}: the file was shortened, to {bytes} bytes. This file stores the broker's votes in Raft \
+         elections: restore the file, or start the broker while the other brokers form a majority, which \
+         rebuilds it. If neither is possible, see docs/recovery.md",
         file.display()
     )]
     Shortened {

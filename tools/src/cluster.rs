@@ -277,7 +277,7 @@ async fn snapshot_metadata(common: &GlobalOptions) -> anyhow::Result<()> {
 pub fn group_name(replica: &ReplicaStatus) -> String {
     match (replica.group, replica.topic.as_str()) {
         (0, _) => "the metadata log".into(),
-        (group, "") => format!("group {group}"),
+        (group, "") => format!("Raft group {group}"),
         (_, topic) => format!("{topic}/{}", replica.partition),
     }
 }

@@ -191,7 +191,7 @@ impl Scenario<'_> {
         let write_time = began.elapsed();
         self.narrator.say(&format!("finished producing after {:.1} s", write_time.as_secs_f64()));
         let caught_up = self.catch_up(&client, restarted).await?;
-        self.narrator.say(&format!("node {killed_node} has caught up; reading everything back"));
+        self.narrator.say(&format!("broker {killed_node} has caught up; reading everything back"));
         let mut findings = Findings::default();
         for (partition, history) in (0..).map(PartitionIndex).zip(&histories) {
             let found = verify::read_back(&client, TOPIC, partition).await?;
@@ -225,8 +225,8 @@ impl Scenario<'_> {
         self.processes.kill(node)?;
         let names: Vec<String> = led.iter().map(ToString::to_string).collect();
         let text = format!(
-            "killed node {node} with kill -9: it was the leader of the busiest partition, {busiest} (partitions \
-             that it led: {})",
+            "killed broker {node} with kill -9: it was the leader of the busiest partition, {busiest} \
+             (partitions that it led: {})",
             names.join(", ")
         );
         progress.say(self.narrator, &text);
@@ -244,7 +244,7 @@ impl Scenario<'_> {
         self.wait(load, progress, |load| load.counts.acknowledged() >= total / 3 * 2 || load.is_finished())
             .await?;
         self.processes.restart(node)?;
-        progress.say(self.narrator, &format!("restarted node {node} with its existing data"));
+        progress.say(self.narrator, &format!("restarted broker {node} with its existing data"));
         Ok(())
     }
 
@@ -305,7 +305,7 @@ fn lagging(sight: &cluster::ClusterSnapshot) -> Vec<String> {
     for (_, leader) in replicas().filter(|(_, replica)| replica.role == "leader") {
         for (node, replica) in replicas().filter(|(_, replica)| replica.group == leader.group) {
             if replica.last_index != leader.last_index || replica.commit_index != leader.last_index {
-                lagging.push(format!("node {node} is behind in {}", cluster::group_name(leader)));
+                lagging.push(format!("broker {node} is behind in {}", cluster::group_name(leader)));
             }
         }
     }

@@ -133,7 +133,7 @@ async fn supervise(common: &GlobalOptions, args: &DevArgs, processes: &mut Proce
                     format!("process {pid}")
                 });
             common.print(
-                &format!("node {node} has {event}: {more}\n"),
+                &format!("broker {node} has {event}: {more}\n"),
                 &json!({ "event": event, "node": node, "pid": pid }),
             )?;
         }

@@ -179,7 +179,7 @@ fn describe_text(described: &GroupDescription) -> String {
     let lag = total_lag(described).map_or_else(|| "unknown".to_owned(), output::count);
     let assignor = if assignor.is_empty() { String::new() } else { format!(", assignor {assignor}") };
     let mut text = output::printable(&format!(
-        "group {} ({}): {}, members: {}, lag: {lag}, coordinator: node {}{assignor}",
+        "group {} ({}): {}, members: {}, lag: {lag}, coordinator: broker {}{assignor}",
         group.group,
         group.r#type,
         group.state,

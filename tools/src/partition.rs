@@ -314,12 +314,12 @@ async fn transfer(common: &GlobalOptions, admin: &Admin, args: &TransferArgs) ->
                     let preferred = preferred.filter(|preferred| Some(*preferred) != now);
                     let hint = preferred.map_or_else(String::new, |preferred| {
                         format!(
-                            ". The preferred leader is node {preferred}, which may take over again; to prevent \
-                             that, list the new leader first in `raftline partition move {topic}/{partition} \
-                             --replicas`"
+                            ". The preferred leader is broker {preferred}, which may take over again; to \
+                             prevent that, list the new leader first in `raftline partition move \
+                             {topic}/{partition} --replicas`"
                         )
                     });
-                    print(&format!("{topic}/{partition} is led by node {to} now{hint}\n"))?;
+                    print(&format!("{topic}/{partition} is led by broker {to} now{hint}\n"))?;
                 }
             }
             return Ok(());
@@ -329,14 +329,15 @@ async fn transfer(common: &GlobalOptions, admin: &Admin, args: &TransferArgs) ->
             && begun.elapsed() >= TRANSFER_WAIT
         {
             bail!(
-                "leadership of {topic}/{partition} moved to node {now} instead of node {to}: check with `raftline \
-                 partition describe {topic}/{partition}` whether the replica on node {to} is offline"
+                "leadership of {topic}/{partition} moved to broker {now} instead of broker {to}: check with \
+                 `raftline partition describe {topic}/{partition}` whether the replica on broker {to} is \
+                 offline"
             );
         }
         if Instant::now() >= common.deadline() {
             bail!(
-                "the leadership transfer of {topic}/{partition} began, but after {} s node \
-                    {} still leads: try again, or see `raftline partition describe {topic}/{partition}`",
+                "the leadership transfer of {topic}/{partition} began, but after {} s broker {} still \
+                 leads: try again, or see `raftline partition describe {topic}/{partition}`",
                 common.timeout,
                 output::node(now)
             );

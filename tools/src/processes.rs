@@ -125,7 +125,7 @@ impl Processes {
     /// The node is not running.
     pub fn kill(&mut self, node: u32) -> anyhow::Result<()> {
         let Some(mut child) = self.children[node as usize - 1].take() else {
-            bail!("node {node} is not running")
+            bail!("broker {node} is not running")
         };
         kill_child(&mut child);
         Ok(())
@@ -151,7 +151,7 @@ impl Processes {
             if let Some(status) = child.try_wait().context("cannot check the status of a broker process")? {
                 let log = log_path(&self.path, index + 1);
                 bail!(
-                    "node {} exited unexpectedly ({status}); its log ends with:\n{}",
+                    "broker {} exited unexpectedly ({status}); its log ends with:\n{}",
                     index + 1,
                     tail(&log)
                 );
@@ -178,7 +178,7 @@ impl Processes {
             tokio::time::sleep(START_POLL).await;
         }
         let log = tail(&log_path(&self.path, 1));
-        bail!("the brokers did not form a cluster in time; the log of node 1 ends with:\n{log}")
+        bail!("the brokers did not form a cluster in time; the log of broker 1 ends with:\n{log}")
     }
 
     /// Kills all processes, keeps the directory, and returns its path.

@@ -38,7 +38,7 @@ fn add_drain_and_replication_changes_move_replicas() {
         assert!(second.text(&["cluster", "snapshot"], b"").contains("is committed"));
     }
     let third = Broker::join(&second, 3);
-    assert!(third.text(&["cluster", "drain", "2"], b"").contains("node 2 has no replicas"));
+    assert!(third.text(&["cluster", "drain", "2"], b"").contains("broker 2 has no replicas"));
     assert_eq!(held(&third), [6, 0, 6]);
     assert!(third.text(&["cluster", "cancel", "2"], b"").contains("No replicas are moving"));
     let mut read: Vec<u32> = third
@@ -49,7 +49,7 @@ fn add_drain_and_replication_changes_move_replicas() {
     read.sort_unstable();
     assert!(read.into_iter().eq(0..600), "all is there, once");
     let unknown = first.refused(&["cluster", "drain", "9"], b"");
-    assert!(unknown.contains("its nodes are 1,2,3"), "{unknown}");
+    assert!(unknown.contains("its brokers are 1,2,3"), "{unknown}");
     let told: Value = first.json(&["cluster", "status"], b"");
     assert_eq!(told["healthy"], true, "{told}");
 }

@@ -82,7 +82,7 @@ fn restored_segment_reopens_the_replica() {
     bytes[0] ^= 1;
     std::fs::write(&file, bytes).expect("written");
     broker.start_no_wait(&[]);
-    let health = broker.unhealthy("has closed t/0");
+    let health = broker.unhealthy("took its replica of t/0 offline");
     assert!(health.contains("restore the file, and start the broker"), "{health}");
     broker.kill();
     std::fs::rename(&kept, &file).expect("renamed");

@@ -17,7 +17,10 @@ fn broker_failure_logs_a_few_lines_and_health_reports_its_effects() {
     let before = three.log(1).len();
     three.kill(3);
     // Each leader reports its own partitions, at its own pace.
-    three.until_named(&["node 3 does not answer", "node 3 is not in sync in t/0, t/1, t/2 and 33 more"], &[]);
+    three.until_named(
+        &["broker 3 does not answer", "broker 3 is not in sync in t/0, t/1, t/2 and 33 more"],
+        &[],
+    );
     assert_eq!(three.under_replicated(), PARTITIONS);
     let began = monotonic();
     while !three.log(1)[before..].contains("leaders changed") {
@@ -26,7 +29,7 @@ fn broker_failure_logs_a_few_lines_and_health_reports_its_effects() {
     let log = three.log(1)[before..].to_owned();
     let lines = |what: &str| log.lines().filter(|line| line.contains(what)).count();
     assert_eq!(lines("WARN") + lines("ERROR"), 1, "{log}");
-    assert_eq!(lines("peer is down"), 1, "{log}");
+    assert_eq!(lines("broker 3 is down"), 1, "{log}");
     assert!(lines("leaders changed") <= 3 && lines(" t/") >= 1, "{log}");
     assert!(log.lines().count() <= 8, "not a line for each partition: {log}");
     assert!(!three.log(1).contains("group="), "{}", three.log(1));
@@ -62,13 +65,13 @@ fn health_reports_each_problem_of_a_broker() {
     std::fs::copy(three.data_dir(2).join("groups/0/0000000000000001.segment"), segment).expect("writable");
     three.start_one(2, &["--disk-reserve", "1024TiB"]);
     // A broker with a full disk transfers its leaderships. Any resulting imbalance is only a warning.
-    three.until_named(&["node 2 has closed t/4", "it rejects produce requests"], &[]);
+    three.until_named(&["broker 2 took its replica of t/4 offline", "it rejects produce requests"], &[]);
     assert_eq!(three.under_replicated(), 1);
     let (_, topics) = three.run(&["topic", "list"]);
     assert_eq!(topics[0]["partitions"][4]["under_replicated"], true);
     assert!(three.log(2).contains("partition=\"t/4\""), "{}", three.log(2));
     let refused = three.text(&["partition", "transfer", "t/4", "--to", "2"]);
-    assert!(refused.contains("t/4 on node 2 is closed, so it cannot lead"), "{refused}");
+    assert!(refused.contains("t/4 on broker 2 is offline, so it cannot lead"), "{refused}");
 
     // Leave one free file descriptor, which the health request's connection takes.
     let pid = rustix::process::Pid::from_child(three.brokers[0].as_ref().expect("it runs"));
@@ -91,7 +94,7 @@ fn health_reports_each_problem_of_a_broker() {
         "not in sync",
         "rejected connections",
     ];
-    three.until_named(&["node 2 has closed t/4", "descriptors open"], &others);
+    three.until_named(&["broker 2 took its replica of t/4 offline", "descriptors open"], &others);
     // Logs wait for a descriptor, to be opened or written, and resume as soon as one is available.
     three.run(&["topic", "create", "u", "--partitions", "9", "--replication", "3"]);
     let began = monotonic();
@@ -104,7 +107,10 @@ fn health_reports_each_problem_of_a_broker() {
     }
     limit(own.maximum);
     three.until_named(
-        &["node 2 has closed t/4", "node 1: partitions had to wait for a free file descriptor"],
+        &[
+            "broker 2 took its replica of t/4 offline",
+            "broker 1: partitions had to wait for a free file descriptor",
+        ],
         &others,
     );
 }

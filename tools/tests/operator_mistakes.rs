@@ -33,7 +33,7 @@ fn controller_refuses_to_empty_a_partition_with_a_live_replica() {
     three.kill(2);
     three.kill(1);
     three.start_one(1, &[]);
-    until_said("node 1 has a more complete copy", refusal);
+    until_said("broker 1 has a more complete copy", refusal);
     three.start_one(2, &[]);
     three.until_healthy();
     assert_eq!(three.numbers(), [1, 2]);
@@ -45,7 +45,7 @@ fn with_a_flipped_bit(at: u64) -> ThreeBrokers {
     let three = ThreeBrokers::start(1);
     assert_eq!(three.run(&["topic", "alter", "t", "--config", "segment.bytes=1048576"]).0, Some(0));
     // Node 1 must not read its log for a client or a follower, which would find the corruption.
-    until_said("led by node 2", || three.text(&["partition", "transfer", "t/0", "--to", "2"]));
+    until_said("led by broker 2", || three.text(&["partition", "transfer", "t/0", "--to", "2"]));
     for hundred in 0..20 {
         three.write(
             "t",
@@ -85,7 +85,7 @@ fn move_to_an_unrepairable_copy_stalls_and_keeps_the_other() {
     three.until_named(&["t/0 has no leader"], &["t/0"]);
     assert_eq!(three.run(&["topic", "alter", "t", "--replication", "1", "--no-wait"]).0, Some(0));
     let repeated = three.text(&["topic", "alter", "t", "--replication", "1"]);
-    assert!(repeated.contains("is stalled") && repeated.contains("on node 1 is closed"), "{repeated}");
+    assert!(repeated.contains("is stalled") && repeated.contains("on broker 1 is offline"), "{repeated}");
     until_said("recovered: 1 of 1", || three.typing(&["partition", "recover", "t/0"], "accept data loss"));
     assert_eq!(three.numbers(), [1, 2]);
 }
@@ -163,7 +163,7 @@ fn a_replica_that_failed_to_open_opens_once_the_cause_is_gone() {
     std::fs::rename(&log, &aside).expect("renamed");
     std::os::unix::fs::symlink("1", &log).expect("linked");
     three.start_one(3, &[]);
-    three.until_named(&["node 3 has closed t/0"], &[]);
+    three.until_named(&["broker 3 took its replica of t/0 offline"], &[]);
     std::fs::remove_file(&log).and_then(|()| std::fs::rename(&aside, &log)).expect("restored");
     three.until_healthy();
     three.kill(1);

@@ -83,7 +83,7 @@ fn clients_that_request_transactions_are_named_in_the_log() {
     }
     let log = broker.log();
     let names = |client: &str| {
-        let named = |line: &&str| line.contains("not served yet") && line.contains(client);
+        let named = |line: &&str| line.contains("transactions are not supported") && line.contains(client);
         log.lines().filter(named).count()
     };
     assert_eq!(["seeks", "begins", "writes"].map(names), [1; 3], "{log}");

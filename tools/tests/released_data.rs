@@ -114,7 +114,7 @@ fn a_directory_of_the_first_release_is_left_alone_while_peers_run_that_release()
     let refusal = broker
         .refuses_to_start_with(&[&format!("--peer=1={}", broker.address), &format!("--peer=2={old_peer}")]);
     assert!(
-        refusal.contains(&format!("node 2 at {old_peer}")) && refusal.contains("stop all brokers"),
+        refusal.contains(&format!("broker 2 at {old_peer}")) && refusal.contains("stop all brokers"),
         "{refusal}"
     );
     assert!(contents(broker.data()) == before, "the directory was changed");

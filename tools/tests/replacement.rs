@@ -26,19 +26,19 @@ fn a_lost_data_directory_is_replaced_by_one_command() {
             break said;
         }
     };
-    assert!(given_up.contains("start node 3 with an empty data directory"), "{given_up}");
+    assert!(given_up.contains("start broker 3 with an empty data directory"), "{given_up}");
     let health = three.text(&["cluster", "health"]);
-    assert!(health.contains("was lost with node 3"), "{health}");
+    assert!(health.contains("was lost with broker 3"), "{health}");
 
     let mut waiting = three.spawn(&["cluster", "replace", "3"]);
     let mut progress = BufReader::new(waiting.stderr.take().expect("piped")).lines();
     let first = progress.next().expect("a line").expect("text");
-    assert!(first.contains("waiting for node 3"), "{first}");
+    assert!(first.contains("waiting for broker 3"), "{first}");
     three.start_one(3, &[]);
     let back = String::from_utf8(waiting.wait_with_output().expect("ours").stdout).expect("text");
-    assert!(back.contains("node 3 has all its replicas again"), "{back}");
+    assert!(back.contains("broker 3 has all its replicas again"), "{back}");
     three.until_healthy();
-    assert!(three.log(3).contains("as whole segment files, and installed them"), "{}", three.log(3));
+    assert!(three.log(3).contains("copied the leader's segment files"), "{}", three.log(3));
     three.kill(1);
     assert!(three.numbers().into_iter().eq(0..500), "all is there, once");
 }
@@ -82,12 +82,12 @@ fn broker_is_removed_once_others_have_its_replicas() {
     );
     three.run(&["topic", "alter", "t", "--replication", "2"]);
     let removed = three.text(&["cluster", "remove", "2"]);
-    assert!(removed.contains("Removed node 2 from the cluster"), "{removed}");
+    assert!(removed.contains("Removed broker 2 from the cluster"), "{removed}");
     let ended = three.brokers[1].take().expect("started").wait().expect("ours");
     assert_eq!(ended.code(), Some(1));
-    assert!(three.log(2).contains("node 2 was removed from the cluster"), "{}", three.log(2));
+    assert!(three.log(2).contains("broker 2 was removed from the cluster"), "{}", three.log(2));
     three.until_healthy();
-    assert!(three.text(&["cluster", "remove", "2"]).contains("its nodes are 1,3"));
+    assert!(three.text(&["cluster", "remove", "2"]).contains("its brokers are 1,3"));
 }
 
 #[test]
@@ -95,7 +95,7 @@ fn drain_waits_for_replicas_that_are_already_moving() {
     let mut three = ThreeBrokers::start(1);
     three.write("t", "1\n");
     three.join(4, 1);
-    until_said("node 4 gets", || three.text(&["cluster", "uncordon", "4"]));
+    until_said("broker 4 gets", || three.text(&["cluster", "uncordon", "4"]));
     three.until_healthy();
     // A frozen broker still counts as alive for a moment, but copies nothing.
     let pid = Pid::from_child(three.brokers[3].as_ref().expect("it runs"));
@@ -110,7 +110,7 @@ fn drain_waits_for_replicas_that_are_already_moving() {
     let mut drain = three.spawn(&["cluster", "drain", "3"]);
     let mut progress = BufReader::new(drain.stderr.take().expect("piped")).lines();
     let first = progress.next().expect("a line").expect("text");
-    assert!(first.contains("waiting for t/0 to be copied to nodes 1,2,4"), "{first}");
+    assert!(first.contains("waiting for t/0 to be copied to brokers 1,2,4"), "{first}");
     kill_process(pid, Signal::CONT).expect("it runs");
     assert!(drain.wait().expect("ours").success());
     assert_eq!(three.run(&["partition", "list"]).1[0]["replicas"], serde_json::json!([1, 2, 4]));
@@ -120,7 +120,7 @@ fn drain_waits_for_replicas_that_are_already_moving() {
 fn a_cordoned_broker_gets_no_new_replicas() {
     let three = ThreeBrokers::start(1);
     assert!(three.text(&["cluster", "cordon", "9"]).contains("there is no broker 9"));
-    assert!(three.text(&["cluster", "cordon", "2"]).contains("node 2 gets no new replicas"));
+    assert!(three.text(&["cluster", "cordon", "2"]).contains("broker 2 gets no new replicas"));
     assert!(three.text(&["cluster", "nodes"]).contains("cordoned"));
     let refused = three.text(&["topic", "create", "u", "--replication", "3"]);
     assert!(refused.contains("2 brokers are registered and not cordoned"), "{refused}");
@@ -155,7 +155,7 @@ fn last_of_three_brokers_is_recovered_and_the_others_rejoin_empty() {
     until_all_hold(&three, 2);
     three.kill(2);
     three.kill(3);
-    until_said("t/0: node 1 has the offsets from 0 up to 2", || {
+    until_said("t/0: broker 1 has the offsets from 0 up to 2", || {
         three.text(&["cluster", "recover", "--dry-run"])
     });
     assert!(three.typing(&["cluster", "recover"], "yes").contains("was not typed"));
@@ -199,7 +199,7 @@ fn new_cluster_is_restored_from_backups_of_different_ages() {
     assert!(three.text(&[&restore[..], &["--dry-run"]].concat()).contains("t/1: the offsets from 0"));
     flip(&three, 3, "groups/0/0000000000000001.segment", |_| Some(20));
     let said = three.text(&restore);
-    assert!(said.contains("--node-id 3") && said.contains("COPY OF NODE 3 IS DAMAGED"), "{said}");
+    assert!(said.contains("--node-id 3") && said.contains("COPY OF BROKER 3 IS DAMAGED"), "{said}");
     assert!(three.text(&restore).contains("already exists"));
     for node in 1..=3 {
         std::fs::remove_dir_all(three.data_dir(node)).expect("removed");
@@ -304,7 +304,10 @@ fn voteless_replica_blocks_no_other_and_keeps_waiting_after_a_restart() {
     flip(&three, 1, "shard-0/state", |_| Some(20));
     for _ in 0..2 {
         three.start_one(1, &[]);
-        three.until_named(&["node 1 has closed t/1: its votes were lost"], &["node 4", "t/1"]);
+        three.until_named(
+            &["broker 1 took its replica of t/1 offline: its votes were lost"],
+            &["broker 4", "t/1"],
+        );
         three.kill(1);
     }
     three.start_one(1, &[]);
@@ -324,7 +327,7 @@ fn voteless_replica_that_waits_for_a_lost_broker_can_be_recovered() {
     [4, 1].into_iter().for_each(|node| three.kill(node));
     flip(&three, 1, "shard-0/state", |_| Some(20));
     three.start_one(1, &[]);
-    until_said("node 1 has the offsets from 0 up to 2", || {
+    until_said("broker 1 has the offsets from 0 up to 2", || {
         three.text(&["partition", "recover", "t/0", "--dry-run"])
     });
     until_said("recovered: 1 of 1", || three.typing(&["partition", "recover", "t/0"], "accept data loss"));
@@ -371,7 +374,7 @@ fn corrupt_voteless_log_is_not_offered_for_recovery() {
         (|floor| WaitingLog::read(&disk, &dir, GroupId(1), floor), floors_of(&disk, &dir, 0));
     assert!(read(Some(floors[&GroupId(1)])).is_none() && read(None).is_none());
     three.start_one(1, &[]);
-    until_said("OFFLINE COPY ON NODE 1", || three.text(&["partition", "recover", "t/0", "--dry-run"]));
+    until_said("OFFLINE COPY ON BROKER 1", || three.text(&["partition", "recover", "t/0", "--dry-run"]));
 }
 
 /// Kills one of the two replicas of w/0 that store records, leaving the other and a witness (a voter without records).
@@ -415,7 +418,7 @@ fn disk_with_the_last_copy_beside_a_witness_cannot_be_replaced() {
 fn broker_with_stale_metadata_does_not_allow_replacing_a_needed_disk() {
     let mut three = ThreeBrokers::start(1);
     three.join(4, 1);
-    until_said("node 4 gets", || three.text(&["cluster", "uncordon", "4"]));
+    until_said("broker 4 gets", || three.text(&["cluster", "uncordon", "4"]));
     three.run(&["cluster", "cordon", "3"]);
     three.run(&["topic", "delete", "t"]);
     until_said("deleted: true", || format!("deleted: {}", !three.data_dir(3).join("groups/1").exists()));
@@ -442,7 +445,7 @@ fn broker_with_stale_metadata_does_not_allow_replacing_a_needed_disk() {
         let answer: Result<_, _> = runtime.block_on(asked);
         Result::<(), AdminError>::expect_err(
             answer.expect("no panic"),
-            "node 2 may lack what it has acknowledged",
+            "broker 2 may lack what it has acknowledged",
         )
         .to_string()
     };
@@ -558,7 +561,7 @@ fn with_a_damaged_last_copy() -> ThreeBrokers {
     three.kill(1);
     flip(&three, 1, &format!("groups/{group}/0000000000000001.segment"), |_| Some(20));
     three.start_one(1, &[]);
-    until_said("closed", || three.text(&["cluster", "health"]));
+    until_said("took its replica of t/0 offline", || three.text(&["cluster", "health"]));
     for node in [2, 3] {
         std::fs::remove_dir_all(three.data_dir(node)).expect("removed");
         three.join(node, 1);
@@ -575,7 +578,7 @@ fn partition_with_a_corrupt_last_copy_is_recreated_only_with_empty() {
     let said = until_said("recovered: 1 of 1", || {
         three.typing(&["partition", "recover", "--all", "--empty"], "accept data loss")
     });
-    assert!(said.contains("t/0: ALL its records are lost") && said.contains("COPY ON NODE 1"), "{said}");
+    assert!(said.contains("t/0: ALL its records are lost") && said.contains("COPY ON BROKER 1"), "{said}");
     three.until_healthy();
     three.write("t", "3\n");
     assert_eq!(three.numbers(), [3]);

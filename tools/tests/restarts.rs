@@ -15,7 +15,7 @@ fn without_founders() -> ThreeBrokers {
     cluster.write("t", "1\n");
     for node in 4..=6 {
         cluster.join(node, 1);
-        until_said(&format!("node {node} gets"), || {
+        until_said(&format!("broker {node} gets"), || {
             cluster.text(&["cluster", "uncordon", &node.to_string()])
         });
     }
@@ -24,7 +24,7 @@ fn without_founders() -> ThreeBrokers {
         cluster.run(&["cluster", "cordon", &node.to_string()]);
     }
     for node in 1..=3 {
-        until_said("Removed node", || cluster.text(&["cluster", "remove", &node.to_string()]));
+        until_said("Removed broker", || cluster.text(&["cluster", "remove", &node.to_string()]));
     }
     cluster
 }
@@ -192,7 +192,7 @@ fn founder_that_lost_its_votes_finds_its_peers_through_join() {
         if cluster.brokers.len() == 3 {
             // The next broker to restart then has this one as its only remembered peer.
             cluster.join(4, 1);
-            until_said("node 4 gets", || cluster.text(&["cluster", "uncordon", "4"]));
+            until_said("broker 4 gets", || cluster.text(&["cluster", "uncordon", "4"]));
             cluster.until_healthy();
         }
     }
@@ -230,7 +230,7 @@ fn only_copy_lost_with_the_votes_and_metadata_does_not_reuse_offsets() {
         std::fs::remove_dir_all(cluster.data_dir(node).join(part)).expect("removed");
     }
     cluster.start_one(node, &shards);
-    cluster.until_named(&["has closed one/0"], &["one/0"]);
+    cluster.until_named(&["took its replica of one/0 offline"], &["one/0"]);
 }
 
 #[test]
@@ -238,9 +238,9 @@ fn former_leader_without_a_majority_is_not_reported_as_leader() {
     for loses_votes in [false, true] {
         let mut cluster = ThreeBrokers::start(1);
         cluster.join(4, 1);
-        until_said("node 4 gets", || cluster.text(&["cluster", "uncordon", "4"]));
+        until_said("broker 4 gets", || cluster.text(&["cluster", "uncordon", "4"]));
         until_said(" now", || cluster.text(&["partition", "move", "t/0", "--replicas", "3,4"]));
-        until_said("led by node 3", || cluster.text(&["partition", "transfer", "t/0", "--to", "3"]));
+        until_said("led by broker 3", || cluster.text(&["partition", "transfer", "t/0", "--to", "3"]));
         cluster.write("t", "1\n");
         [3, 4].into_iter().for_each(|node| cluster.kill(node));
         if loses_votes {
@@ -254,7 +254,7 @@ fn former_leader_without_a_majority_is_not_reported_as_leader() {
         for (address, node) in cluster.addresses.iter().zip(1..=3) {
             until_said(&format!("({node}, None)"), || format!("{:?}", leader_reported_by(address)));
         }
-        cluster.until_named(&["t/0 has no leader"], &["node 4", "t/0"]);
+        cluster.until_named(&["t/0 has no leader"], &["broker 4", "t/0"]);
     }
 }
 
@@ -281,7 +281,7 @@ fn recovery_plan_counts_the_logs_of_a_shard_without_votes() {
     last.wait().expect("ended");
     std::fs::remove_file(cluster.data_dir(3).join("shard-1/state")).expect("removed");
     cluster.start_one(3, &shards);
-    until_said("t/0: node 3 has the offsets from 0 up to", || {
+    until_said("t/0: broker 3 has the offsets from 0 up to", || {
         cluster.text(&["cluster", "recover", "--dry-run"])
     });
 }
@@ -323,7 +323,7 @@ fn stale_copy_is_not_elected_by_a_replica_that_lost_its_log() {
     until_said("Each replica votes in elections again", || cluster.log(1));
     let written = cluster.typing(&["--timeout", "3", "produce", "t"], "3");
     assert!(written.contains("no acknowledgement"), "{written}");
-    until_said("node 2 has the offsets from 0 up to", || {
+    until_said("broker 2 has the offsets from 0 up to", || {
         cluster.text(&["partition", "recover", "t/0", "--dry-run"])
     });
 }

@@ -312,7 +312,7 @@ fn permissions_survive_join_recovery_and_restore_which_are_audited() {
     cluster.three.brokers.push(None);
     cluster.start_enforcing(4, &[format!("--join={}", cluster.three.addresses[0])]);
     cluster.until_audited("admit-broker", "broker:4");
-    cluster.until("cluster remove 4", "Removed node 4");
+    cluster.until("cluster remove 4", "Removed broker 4");
     cluster.until_audited("remove-broker", "broker:4");
     for node in [2, 1] {
         cluster.run(&format!("partition transfer t/0 --to {node} {ADMIN}"));

@@ -123,7 +123,7 @@ fn group_consumer_times_out_on_a_leaderless_partition() {
     // Commit all offsets first, so that the next member needs no offset lookup from the leaders.
     assert_eq!(three.run(&["consume", "u", "-g", "g", "--until-end"]).0, Some(0));
     three.kill(3);
-    three.until_named(&["node 3 does not answer", "u/", "not in sync"], &[]);
+    three.until_named(&["broker 3 does not answer", "u/", "not in sync"], &[]);
     let text = fail_in_time(&three.addresses[0], [&["consume", "u", "-g", "g"][..]].iter(), 1);
     assert!(text.contains("could not read any record within"), "{text}");
 }
@@ -142,7 +142,7 @@ fn commands_time_out_after_a_topic_loses_its_majority() {
     };
     fail_in_time(&three.addresses[0], COMMANDS.iter().filter(decided), 1);
     let text = fail_in_time(&three.addresses[0], [HEALTH].iter(), 10);
-    assert!(text.contains("node 2 does not answer") && text.contains("has no leader"), "{text}");
+    assert!(text.contains("broker 2 does not answer") && text.contains("has no leader"), "{text}");
     let (_, topics) = three.run(&["topic", "describe", "t"]);
     assert_eq!(topics["partitions"][0]["leader"], Value::Null, "{topics}");
     let listed = three.text(&["partition", "list"]);

@@ -130,9 +130,9 @@ pub(crate) fn unknown_partition(place: PartitionName<'_>, partitions: usize) -> 
 pub(crate) fn not_leader(what: impl fmt::Display, leader: Option<NodeId>) -> Error {
     let message = match leader {
         Some(leader) => {
-            format!("{what} is led by node {leader}, not by this broker: send the request to the leader")
+            format!("{what} is led by broker {leader}, not by this broker: send the request to the leader")
         }
-        None => format!("{what} has no leader that this node knows of: try again in a moment"),
+        None => format!("{what} has no leader that this broker knows of: try again in a moment"),
     };
     let leader_node = leader.map(|node| node.0);
     Error { leader_node, ..error(ErrorCode::NotLeader, message) }
@@ -177,8 +177,8 @@ pub(crate) fn produce(place: PartitionName<'_>, found: &ProduceError) -> Error {
         ProduceError::NotLeader { leader, .. } => not_leader(place, *leader),
         ProduceError::LeadershipLost { leader } => {
             let message = format!(
-                "this node lost the leadership of {place} before a majority answered, so the batch may or may not \
-                 have been written: an idempotent producer can send it again"
+                "this broker lost the leadership of {place} before a majority answered, so the batch may or \
+                 may not have been written: an idempotent producer can send it again"
             );
             let leader_node = leader.map(|node| node.0);
             Error { leader_node, ..error(ErrorCode::LeadershipLost, message) }
@@ -251,7 +251,7 @@ pub(crate) fn fetch(place: PartitionName<'_>, found: &FetchError) -> Error {
         ),
         FetchError::Busy => busy(),
         FetchError::Storage(reason) => {
-            error(ErrorCode::StorageError, format!("{place} cannot be read on this node: {reason}"))
+            error(ErrorCode::StorageError, format!("{place} cannot be read on this broker: {reason}"))
         }
     }
 }
@@ -296,7 +296,7 @@ mod tests {
     fn errors_carry_the_leader_and_the_valid_offset_range() {
         let found = produce(PLACE, &ProduceError::NotLeader { leader: Some(NodeId(2)), term: Term(5) });
         assert_eq!((found.code(), found.leader_node), (ErrorCode::NotLeader, Some(2)));
-        assert!(found.message.contains("orders/3 is led by node 2"), "{}", found.message);
+        assert!(found.message.contains("orders/3 is led by broker 2"), "{}", found.message);
         let range = FetchError::OffsetOutOfRange {
             asked: Offset(9),
             start_offset: Offset(1),

@@ -211,18 +211,21 @@ async fn try_transfer(broker: &Broker, request: TransferRequest) -> Result<(), E
     broker.leadership.transfer_leadership(group, to).await.map(drop).map_err(|why| match why {
         TransferFailure::NoReplica(replicas) => {
             let replicas: Vec<String> = replicas.iter().map(NodeId::to_string).collect();
-            invalid(format!("node {wanted} has no replica of {place}: choose one of {}", replicas.join(", ")))
+            invalid(format!(
+                "broker {wanted} has no replica of {place}: choose one of {}",
+                replicas.join(", ")
+            ))
         }
         TransferFailure::Closed(why) => {
             let why = why.map_or_else(String::new, |why| format!(" ({why})"));
             invalid(format!(
-                "the replica of {place} on node {wanted} is closed, so it cannot lead: it is offline after a \
-                 storage error{why}. See `raftline cluster health`"
+                "the replica of {place} on broker {wanted} is offline, so it cannot lead: its storage \
+                 failed{why}. See `raftline cluster health`"
             ))
         }
-        TransferFailure::AlreadyLeader(node) => invalid(format!("node {node} leads {place} already")),
+        TransferFailure::AlreadyLeader(node) => invalid(format!("broker {node} leads {place} already")),
         TransferFailure::NoCandidate if to.is_some() => invalid(format!(
-            "the leadership of {place} was not transferred: node {wanted} is down, is still catching up, \
+            "the leadership of {place} was not transferred: broker {wanted} is down, is still catching up, \
              or is a witness (a replica that stores no records)"
         )),
         TransferFailure::NoCandidate => invalid(format!(

@@ -85,12 +85,13 @@ pub(crate) async fn serve(listener: Arc<ListenerState>, connection: Connection) 
     match ended {
         Ok(()) | Err(CloseReason::Stopping | CloseReason::WrongProtocol | CloseReason::Unauthenticated) => {}
         Err(CloseReason::Gone(error)) => {
-            tracing::debug!(peer = address.map(tracing::field::display), %error, "Kafka connection lost")
+            tracing::debug!(client_address = address.map(tracing::field::display), %error, "Kafka connection lost")
         }
         Err(CloseReason::Refused(why)) => {
             if let Some(left_out) = listener.log_limit.admit(listener.broker.clock.monotonic()) {
                 let left_out = (left_out > 0).then_some(left_out);
-                tracing::warn!(peer = address.map(tracing::field::display), %why, left_out, "Kafka connection closed");
+                tracing::warn!(client_address = address.map(tracing::field::display), cause = %why,
+                    similar_lines_suppressed = left_out, "Kafka connection closed");
             }
         }
         Err(CloseReason::Unacknowledged(why)) => {
@@ -98,7 +99,8 @@ pub(crate) async fn serve(listener: Arc<ListenerState>, connection: Connection) 
                 let left_out = (left_out > 0).then_some(left_out);
                 let failed = "Kafka connection closed, because that is the only way to tell the client \
                      that a produce with acks=0 failed";
-                tracing::info!(peer = address.map(tracing::field::display), %why, left_out, "{failed}");
+                tracing::info!(client_address = address.map(tracing::field::display), cause = %why,
+                    similar_lines_suppressed = left_out, "{failed}");
             }
         }
     }
@@ -391,7 +393,7 @@ impl ConnectionReader {
                 .map(|client_timeout| arrived + client_timeout.max(limits::LEADER_WAIT_MIN)),
             throttled: Duration::ZERO,
         };
-        tracing::trace!(?context, correlation = header.correlation_id, "Kafka request");
+        tracing::trace!(?context, correlation_id = header.correlation_id, "Kafka request");
         let correlation_id = header.correlation_id;
         Call {
             context: Arc::new(context),

@@ -13,7 +13,7 @@ pub(crate) const OK: i16 = ErrorCode::None.code();
 pub(crate) type KafkaError = (ErrorCode, String);
 
 /// The error message for clients that have a transactional id.
-pub(crate) const NO_TRANSACTIONS: &str = "transactions are not served yet: produce without transactional.id";
+pub(crate) const NO_TRANSACTIONS: &str = "transactions are not supported: produce without transactional.id";
 
 /// Returns the code for a failed produce. All codes are retriable, except those that concern the batch itself.
 pub(crate) fn produce(found: &ProduceError) -> ErrorCode {

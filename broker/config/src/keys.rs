@@ -100,7 +100,7 @@ pub const KEYS: &[Key] = &[
         default: Some("false"),
         dev_default: None,
         arity: Arity::Switch,
-        help: "Run a single development broker: node 1 of cluster \"dev\", with topics created on first use",
+        help: "Run a single development broker: broker 1 of cluster \"dev\", with topics created on first use",
     },
     Key { dev_default: Some("1"), ..unset("node-id", "ID", "Permanent id of this broker, starting at 1") },
     Key {

@@ -165,8 +165,8 @@ fn named(text: &str) -> Result<ListenerAddress, String> {
         Some((scheme, address)) => {
             let expected = || {
                 format!(
-                    "NAME=HOST:PORT for a named listener, here {scheme}={address}; only a scheme may precede ://, \
-                     and the schemes are {SCHEMES}"
+                    "{scheme}={address} if {scheme} is the listener's name. The part before :// selects \
+                     security, and must be {SCHEMES}"
                 )
             };
             (ListenerSecurity::of_scheme(scheme).ok_or_else(expected)?, address)

@@ -132,8 +132,12 @@ impl Engine {
             None => default_reserve(&data_dir)?,
         };
         let capacity = capacity::of_this_process(&data_dir)?;
-        tracing::info!(replicas = capacity.replicas, bound = %capacity.bound, "computed the maximum number \
-             of replicas that this broker can hold");
+        tracing::info!(
+            max_replicas = capacity.replicas,
+            "this broker can hold at most {} replicas, limited by {}",
+            capacity.replicas,
+            capacity.bound
+        );
         let (senders, receivers): (Vec<_>, Vec<_>) =
             configs.iter().map(|_| inbox::inbox(InboxBounds::default())).unzip();
         let shards = Shards::new(senders);
@@ -191,14 +195,14 @@ impl Engine {
                     }
                     PreallocatorEvent::NoRoom => match ballast::release_some(&kept_in) {
                         Ok(true) => tracing::warn!(
-                            "the disk is full: using part of the space reserved for startup to write \
-                             cluster metadata. Free some disk space"
+                            "the disk is full: the broker released part of its emergency reserve, so that \
+                             topics can still be deleted. Free some disk space"
                         ),
                         Ok(false) => {}
                         Err(error) => {
-                            tracing::warn!(%error, "the disk is full, and the broker failed to release the \
-                                space that it reserves for startup, so it cannot write cluster metadata. \
-                                Free some disk space")
+                            tracing::warn!(%error, "the disk is full, and the broker failed to release its \
+                                emergency reserve, so it cannot store metadata changes such as a topic \
+                                deletion. Free some disk space")
                         }
                     },
                     PreallocatorEvent::Space(space) => {
@@ -420,7 +424,7 @@ fn new_heartbeat(
     clock: Clock,
     clock_doubt: Option<ClockDoubt>,
 ) -> HeartbeatMonitor {
-    let first = shards.first().expect("a node has at least one shard");
+    let first = shards.first().expect("a broker has at least one shard");
     let peers = first.peers.iter().copied();
     let pulse = HeartbeatMonitor::new(first.node, first.shards, first.timings, peers, clock.now())
         .with_replicas_max(replicas_max);

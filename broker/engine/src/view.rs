@@ -202,9 +202,9 @@ impl NodeView {
         if tokio::time::timeout(wait, known).await.is_err() {
             let late: Vec<NodeId> = self.alive().into_iter().filter(lacks).collect();
             tracing::info!(
-                ?late,
-                "a metadata change was acknowledged before the listed brokers applied it, so they may briefly return \
-             outdated metadata"
+                late_brokers = ?late,
+                "some brokers are slow to apply a metadata change, so they may briefly return outdated \
+                 metadata"
             );
         }
     }
@@ -516,7 +516,7 @@ impl NodeView {
 fn unnamed(group: GroupId) -> String {
     match group {
         GroupId::COORDINATOR => "the metadata log".to_owned(),
-        group => format!("group {group}"),
+        group => format!("Raft group {group}"),
     }
 }
 

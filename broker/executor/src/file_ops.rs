@@ -63,7 +63,8 @@ impl<D: Disk> FileWork<D> {
         let Self { disk, footer, journal, repair, staging, placement, groups_dir, mut groups, files } = self;
         let journal = journal.map(JournalJob::run);
         if let Some(Err(error)) = footer.map(|footer| footer.run()) {
-            tracing::debug!(%error, "failed to write a segment footer; the next start will scan the segment");
+            tracing::debug!(%error, "failed to write a full segment's index, so the next start reads the \
+                whole segment instead");
         }
         let stored = staging.into_iter().filter_map(StagingJob::run).collect();
         let placed = placement.map(|(group, placement)| {

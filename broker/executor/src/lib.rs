@@ -495,7 +495,8 @@ impl<D: Disk> Executor<D> {
     /// and truncate it.
     fn write_floors(&mut self) {
         if let Err(error) = self.state.write_floors() {
-            tracing::debug!(%error, "failed to record how far each log is fsynced; retrying at the next flush");
+            tracing::debug!(%error, "failed to save the logs' fsynced positions, which crash recovery uses \
+                to detect lost data; retrying at the next flush");
         }
     }
 }

@@ -142,14 +142,15 @@ impl<D: Disk> Executor<D> {
                 let (partition, last) = (self.logs.name_of(group), log.last());
                 if recovery.bytes_cut > 0 {
                     tracing::warn!(
-                        partition, dir = %dir.display(), %last, bytes_cut = recovery.bytes_cut,
+                        partition, dir = %dir.display(), last_index = %last.index, truncated_bytes = recovery.bytes_cut,
                         "log recovered: incomplete data at its end (a torn tail) was truncated. This is \
                          expected after a crash or power cut that interrupted a write, and needs no action"
                     );
                 } else if recovery.bytes_settled > 0 {
                     let bytes_settled = recovery.bytes_settled;
-                    tracing::info!(partition, %last, bytes_settled, "log recovered: its most recent data \
-                         was fsynced at startup, because the broker may have stopped before fsyncing it");
+                    tracing::info!(partition, last_index = %last.index, fsynced_bytes = bytes_settled,
+                        "log recovered: fsynced its newest data, which may not have reached the disk \
+                         before the broker stopped");
                 }
                 tracing::debug!(partition = self.logs.name_of(group), ?recovery, "log opened");
                 // All recovered entries are durable now, and may be acknowledged.
@@ -166,7 +167,8 @@ impl<D: Disk> Executor<D> {
             }
             // The log is intact, and descriptors may be released soon.
             Err(OpenError::Io { source, .. }) if is_out_of_descriptors(&source) => {
-                tracing::debug!(partition = self.logs.name_of(group), error = %source, "opening a log is delayed: no file descriptor is available");
+                tracing::debug!(partition = self.logs.name_of(group), error = %source, "a partition's log \
+                    will be opened later, because no file descriptor is available");
                 self.openings.retry_later(group, config);
             }
             Err(error) => {
@@ -219,8 +221,9 @@ impl<D: Disk> Executor<D> {
     fn warn_of_shortage(&self, first: GroupId, logs: usize, now: Monotonic) {
         if self.shortages.may_warn(now) {
             let first = self.logs.name_of(first);
-            tracing::warn!(%first, logs, "logs cannot be opened because no file descriptor is available: raise the limit (ulimit -n) and \
-             restart the broker");
+            tracing::warn!(first_partition = %first, waiting_logs = logs,
+                "logs cannot be opened because no file descriptor is available: raise the limit (ulimit -n) \
+                 and restart the broker");
         }
     }
 
@@ -287,7 +290,8 @@ impl<D: Disk> Executor<D> {
                 }
                 // The log is intact, but its files were closed as idle or never opened.
                 Err(ReplayError::Short(error)) => {
-                    tracing::debug!(partition = self.logs.name_of(group), %error, "replaying a log is delayed: no file descriptor is available");
+                    tracing::debug!(partition = self.logs.name_of(group), %error, "a partition's log will \
+                        be loaded later, because no file descriptor is available");
                     self.warn_of_shortage(group, self.openings.replaying.len() + 1, now);
                     self.openings.replaying.push_back((group, from));
                     self.openings.retry_at.get_or_insert(now + limits::SHORTAGE_INTERVAL);
@@ -358,15 +362,19 @@ impl<D: Disk> OpenJob<D> {
             && let Ok(files) = quarantine_strays(&disk, &dir, group)
             && !files.is_empty()
         {
-            tracing::warn!(%group, ?files, "moved aside files in the log's directory that do not belong to \
-                the log. The broker now tries to open the log without them");
+            tracing::warn!(raft_group = %group, ?files,
+                "moved aside files in the log's directory that do not belong to the log. The broker now \
+                 tries to open the log without them");
             result = open();
         }
         for _ in 0..MENDED_MAX {
-            let Err(error @ OpenError::Corrupt { .. }) = &result else { break };
+            let Err(OpenError::Corrupt { file, reason, .. }) = &result else { break };
             let Ok(Some(mended)) = repair_with_snapshot(&disk, &dir, group, committed) else { break };
-            tracing::warn!(%group, %error, "dropped a corrupt part of the log ({mended}); nothing is lost, \
-                because the rest of the log holds the same information. Check the disk");
+            tracing::warn!(
+                raft_group = %group, file = %file.display(), cause = %reason,
+                "dropped a corrupt part of the log ({mended}); nothing is lost, because the rest of the log \
+                 holds the same information. Check the disk"
+            );
             result = open();
         }
         if let Ok(log) = &mut result {

@@ -136,7 +136,7 @@ impl<D: Disk> OpenLogs<D> {
                 batch::stamped(payload.bytes(), header.base_offset, header.id.term)
             }
             (EntryKind::Data, None) => {
-                panic!("the shard appended a data entry without its batch: {header:?}")
+                panic!("internal error: a log entry was appended without its record batch: {header:?}")
             }
             (
                 EntryKind::NoOp
@@ -212,7 +212,8 @@ impl<D: Disk> OpenLogs<D> {
         match open.log.write() {
             Ok(()) => {
                 if std::mem::take(&mut open.full) {
-                    tracing::info!(partition = (self.names)(group), last = %open.log.last(), "appends succeed again after an earlier write error");
+                    tracing::info!(partition = (self.names)(group), last_index = %open.log.last().index,
+                        "appends succeed again after an earlier write error");
                 }
             }
             Err(AppendError { last, source }) => {
@@ -221,7 +222,7 @@ impl<D: Disk> OpenLogs<D> {
                     group == GroupId::COORDINATOR && source.kind() == io::ErrorKind::StorageFull;
                 // Log only the first failure, because a leader retries several times a second.
                 if !std::mem::replace(&mut open.full, true) {
-                    tracing::warn!(partition = (self.names)(group), %last, error = %source,
+                    tracing::warn!(partition = (self.names)(group), last_index = %last.index, error = %source,
                         "failed to append to the log: check the disk and its free space. This replica \
                          stores no new records until a retry succeeds");
                 }
@@ -311,7 +312,7 @@ impl<D: Disk> Executor<D> {
                     let last = open.log.last();
                     tracing::warn!(
                         partition = self.logs.name_of(group),
-                        %last,
+                        last_index = %last.index,
                         "the log was truncated, and accepts no entries until there is disk space for a new \
                          segment: free some disk space"
                     );

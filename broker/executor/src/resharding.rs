@@ -61,20 +61,24 @@ impl<D: Disk> Resharding<'_, D> {
                 Ok(generations) => {
                     promise(generations.clone(), old_shards.state.recorded)?;
                     settle(self.disk, self.data_dir, &generations)?;
-                    tracing::info!(before, shards = wanted, "the number of shards has changed");
+                    tracing::info!(
+                        previous_shards = before,
+                        shards = wanted,
+                        "the number of shards has changed"
+                    );
                     return Ok(wanted);
                 }
                 // Only a running broker can free disk space.
                 Err(StateError::Io { source, .. }) if source.kind() == io::ErrorKind::StorageFull => {
                     settle(self.disk, self.data_dir, self.promised)?;
-                    "the disk has no space for the new shards' files of Raft terms and votes"
+                    "the disk has no space for the files that the change needs"
                 }
                 Err(error) => return Err(ShardDirsError::State(error).into()),
             }
         };
         tracing::warn!(
             shards = before,
-            wanted,
+            requested_shards = wanted,
             "the new --shards value (the number of partition threads) was not applied, because {obstacle}. \
              The number of shards stays unchanged until the next start"
         );

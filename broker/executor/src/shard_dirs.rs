@@ -19,9 +19,9 @@ use std::path::{Path, PathBuf};
 pub enum ShardDirsError {
     /// The directory was written with a different number of shards than its identity file records.
     #[error(
-        "{data_dir} has `shard-N` subdirectories for {found} partition thread(s), but the broker expected \
-         {configured}. If such subdirectories were added, removed or restored by hand, undo that. \
-         Otherwise start the broker once with --shards {found}"
+        "{data_dir} has {found} `shard-N` subdirectories, but the broker expected {configured}. Undo any \
+         manual change to those subdirectories. If there was none, start the broker once with --shards \
+         {found}"
     )]
     Count {
         data_dir: PathBuf,
@@ -32,16 +32,15 @@ pub enum ShardDirsError {
     },
     /// A Raft group's vote is stored in the file of a shard that does not own that group.
     #[error(
-        "{file} does not match the data directory's `identity` file: the two were written with different \
-         --shards values, so one of them is an old copy. (The mismatch was found at Raft group {group}.) \
-         Restore the latest version of both files"
+        "{file} does not match the data directory's `identity` file, so one of them is an old copy (they \
+         assign Raft group {group} to different shards). Restore the latest version of both files"
     )]
     Misplaced { file: PathBuf, group: GroupId },
     /// A shard's file of Raft terms and votes is missing.
     #[error(
-        "{file} is missing. It stores how this broker voted in Raft elections, and without it the broker could \
-         vote twice in one election: restore the file. If it is lost, start the broker while the other brokers \
-         form a majority, and it rebuilds the file with their help"
+        "{file} is missing. It stores this broker's votes in Raft elections, so the broker cannot run \
+         without it: restore the file. If it is lost, start the broker while the other brokers form a \
+         majority, and it rebuilds the file with their help"
     )]
     Missing { file: PathBuf },
     /// A shard's file of Raft terms and votes is missing, and so are all logs. The broker may have been given the wrong
@@ -73,10 +72,9 @@ pub enum ShardDirsError {
     /// A shard's file of Raft terms and votes is an old copy: it has been opened fewer times than the identity file
     /// records.
     #[error(
-        "{file} is an old copy: it was opened {found} times, but the broker has opened the current file \
-         {promised} times. The copy lacks this broker's recent Raft election votes, so the broker could \
-         vote twice in one election: put the right file back. If that is lost, run `raftline cluster \
-         replace NODE`, and empty the data directory only if that succeeds"
+        "{file} is an old copy (it was opened {found} times, the current file {promised} times), so it \
+         lacks this broker's recent votes in Raft elections: put the right file back. If that is lost, run \
+         `raftline cluster replace NODE`, and empty the data directory only if that succeeds"
     )]
     Older {
         file: PathBuf,
@@ -221,10 +219,9 @@ pub(crate) fn torn_logs<D: Disk>(replayed: Replayed, state: &StateFile<D>) -> BT
     let Replayed { is_torn, missing_groups: mut homeless, .. } = replayed;
     homeless.retain(|group| state.get(*group).floor > Position::ZERO);
     if !homeless.is_empty() {
-        tracing::warn!(groups = ?homeless, "the log directories of the listed Raft groups are missing, so \
-            the broker could not restore their most recent writes from its write-ahead journal. If the \
-            broker last stopped in a power cut, those writes stay missing on this broker even if you put \
-            the directories back");
+        tracing::warn!(raft_groups = ?homeless, "the log directories of some replicas are missing, so the \
+            latest writes to them could not be recovered from the write-ahead journal. After a power cut, \
+            putting the directories back does not bring those writes back on this broker");
     }
     state.groups().map(|(group, _)| group).filter(|_| is_torn).collect()
 }

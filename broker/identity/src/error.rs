@@ -29,8 +29,8 @@ pub enum IdentityError {
     Gone { directory: PathBuf },
     /// The directory belongs to another node.
     #[error(
-        "the data directory {} belongs to node {found}, but this broker is configured as node {configured}: \
-         give each node its own directory (--data-dir), or correct --node-id",
+        "the data directory {} belongs to broker {found}, but this broker is configured as broker \
+         {configured}: give each broker its own directory (--data-dir), or correct --node-id",
         directory.display()
     )]
     OtherNode { directory: PathBuf, found: NodeId, configured: NodeId },
@@ -43,9 +43,9 @@ pub enum IdentityError {
     OtherClusterName { directory: PathBuf, found: String, configured: String },
     /// The metadata belongs to a different cluster with the same name.
     #[error(
-        "this node's data belongs to cluster {known}, but its metadata log belongs to cluster {found}: the data \
-         directory contains files or a backup of another cluster. Stop the broker and restore the correct data \
-         directory"
+        "this broker's data belongs to cluster {known}, but its metadata log belongs to cluster {found}: \
+         the data directory contains files or a backup of another cluster. Stop the broker and restore the \
+         correct data directory"
     )]
     OtherCluster {
         /// The id in the identity file.
@@ -55,10 +55,9 @@ pub enum IdentityError {
     },
     /// The directory has data but no identity file.
     #[error(
-        "the data directory {} has data (`{entry}`) but no identity file, so the broker cannot tell which \
-         node and cluster the data belongs to. Restore `{file}` from a copy that was made since the \
-         broker's last start, and accept that copy with --adopt-copy-token. For a new broker, choose an \
-         empty directory",
+        "the data directory {} has data (`{entry}`) but no identity file, so its owner is unknown. For a \
+         new broker, choose an empty directory. Otherwise restore `{file}` from a backup made since the \
+         broker's last start, and start with --adopt-copy-token",
         directory.display(),
         file = file::NAME
     )]
@@ -86,8 +85,8 @@ pub enum IdentityError {
     },
     /// The cluster's feature level is higher than this version supports.
     #[error(
-        "the data directory {} belongs to a cluster at feature level {found}, and this version knows up to \
-         {known}: run a newer raftlined",
+        "the data directory {} belongs to a cluster at feature level {found}, but this version supports \
+         levels only up to {known}: run a newer raftlined",
         directory.display()
     )]
     NewerLevel {
@@ -99,8 +98,8 @@ pub enum IdentityError {
     },
     /// `--peer` omits one of the cluster's initial brokers.
     #[error(
-        "the cluster of the data directory {} began with the brokers {}, but --peer names {}: list all of the \
-         initial brokers in --peer, because none of them can be removed yet",
+        "the data directory {} belongs to a cluster that began with the brokers {}, but --peer names {}: \
+         list all of the initial brokers in --peer",
         directory.display(), listed(known), listed(configured)
     )]
     OtherMembers {
@@ -120,8 +119,8 @@ pub enum IdentityError {
     /// A peer has rejected this data directory as an old copy. The rejection is saved permanently. Otherwise repeated
     /// restarts would raise the directory's start count until peers took it for the current one.
     #[error(
-        "the data directory {} was refused by a peer earlier, so no broker may start on it. The reason was: \
-         {message}",
+        "the data directory {} was rejected by the cluster earlier, so no broker may start on it. The \
+         rejection said: {message}",
         directory.display()
     )]
     OldCopy {
@@ -131,9 +130,9 @@ pub enum IdentityError {
     },
     /// A copy overwrote the directory's files in place, or a part of the directory is missing.
     #[error(
-        "the data directory {} is not as its broker left it: `{note}` is {what}. The directory was overwritten by \
-         a copy or is incomplete, so acknowledged data may be missing: put the right one back. If the broker was \
-         stopped when the copy was made, and was never started since, the copy can be adopted",
+        "the data directory {} was overwritten by a copy or is incomplete (its file `{note}` is {what}), so \
+         acknowledged data may be missing: put the right one back. If the broker was stopped when the copy \
+         was made, and was never started since, the copy can be adopted",
         directory.display(),
         note = rollback_marker::NAME
     )]
@@ -144,9 +143,9 @@ pub enum IdentityError {
     },
     /// Some of the directory's files were replaced in place by older versions.
     #[error(
-        "a part of the data directory {} is an old copy: the broker had saved {known} Raft state changes, but the \
-         directory now holds only {found}. It lacks any data that the broker acknowledged after the copy was made: \
-         put the right one back",
+        "a part of the data directory {} is an old copy, so acknowledged data may be missing (the broker \
+         had saved {known} Raft state changes, but the directory holds only {found}). Restore the latest \
+         version of the whole directory",
         directory.display()
     )]
     RolledBack {

@@ -153,8 +153,8 @@ pub(crate) fn read(directory: &Path) -> Result<Option<LoadedIdentity>, IdentityE
     };
     let decoded = decode(&bytes).or_else(|flaw| {
         let corrected = correct_one_bit(bytes).ok_or(flaw)?;
-        tracing::warn!(file = %path.display(), "corrected a flipped bit in the identity file, which \
-            records the node and cluster that own the data directory. Nothing was lost, but check the disk");
+        tracing::warn!(file = %path.display(), "corrected a flipped bit in the identity file, which records \
+            the broker and cluster that own the data directory. Nothing was lost, but check the disk");
         Ok(corrected)
     });
     match decoded {
@@ -332,24 +332,25 @@ fn decode(bytes: &[u8]) -> Result<(IdentityRecord, Option<FileId>), DecodeError>
     }
     let layout: Layout = toml::from_str(body).map_err(|error| DecodeError::Damaged(error.to_string()))?;
     let peers = layout.peers.iter().map(|(node, incarnation)| {
-        let node: u32 = node.parse().map_err(|_| damaged("a peer's node id is not a number"))?;
+        let node: u32 = node.parse().map_err(|_| damaged("another broker's id is not a number"))?;
         Ok((NodeId(node), hexadecimal(incarnation)?))
     });
     let addresses = layout.addresses.into_iter().map(|(node, address)| {
-        let node: u32 = node.parse().map_err(|_| damaged("a peer's node id is not a number"))?;
+        let node: u32 = node.parse().map_err(|_| damaged("another broker's id is not a number"))?;
         Ok((NodeId(node), address))
     });
     let peer_starts = layout.peer_starts.iter().map(|(node, last)| {
-        let node: u32 = node.parse().map_err(|_| damaged("a peer's node id is not a number"))?;
+        let node: u32 = node.parse().map_err(|_| damaged("another broker's id is not a number"))?;
         let mut parts = last.split(' ');
         let number = parts.next().and_then(|part| part.parse().ok());
-        let number = number.ok_or_else(|| damaged("a peer's start count is not a number"))?;
+        let number = number.ok_or_else(|| damaged("another broker's start count is not a number"))?;
         let boot = parts.next().and_then(|part| u64::from_str_radix(part, 16).ok());
-        let boot =
-            boot.map(BootId).ok_or_else(|| damaged("the record of a peer's last start has no boot id"))?;
+        let boot = boot
+            .map(BootId)
+            .ok_or_else(|| damaged("the record of another broker's last start has no boot id"))?;
         let recorded = parts.next().map_or(Ok(0), str::parse);
-        let recorded =
-            recorded.map_err(|_| damaged("a peer's count of saved Raft state changes is not a number"))?;
+        let recorded = recorded
+            .map_err(|_| damaged("another broker's count of saved Raft state changes is not a number"))?;
         Ok((NodeId(node), StartStamp { number, boot, recorded }))
     });
     let cluster_id = match layout.cluster_id {

@@ -76,7 +76,7 @@ fn a_directory_of_another_node_or_cluster_is_rejected() {
     let directory = tempfile::tempdir().unwrap();
     drop(claim(directory.path()).unwrap());
     let text = refusal(Identity::claim(directory.path(), NodeId(2), "test", DISK));
-    assert!(text.contains("belongs to node 1") && text.contains("configured as node 2"), "{text}");
+    assert!(text.contains("belongs to broker 1") && text.contains("configured as broker 2"), "{text}");
     let text = refusal(Identity::claim(directory.path(), NodeId(1), "prod", DISK));
     assert!(text.contains("cluster `test`") && text.contains("cluster `prod`"), "{text}");
 }
@@ -215,11 +215,11 @@ fn a_peer_with_a_lower_record_count_is_detected() {
 fn a_directory_rejected_as_an_old_copy_never_starts_again() {
     let directory = tempfile::tempdir().unwrap();
     let identity = claim(directory.path()).unwrap();
-    identity.mark_refused("node 2 says: start 7 of its \"directory\"").unwrap();
+    identity.mark_refused("broker 2 says: start 7 of its \"directory\"").unwrap();
     drop(identity);
     for copies in [CopyPolicy::Refused, CopyPolicy::Adopted] {
         let text = refusal(Identity::claim_with_policy(directory.path(), NodeId(1), "test", DISK, copies));
-        assert!(text.contains("node 2 says: start 7"), "{text}");
+        assert!(text.contains("broker 2 says: start 7"), "{text}");
     }
 }
 
@@ -255,10 +255,7 @@ fn a_lower_record_count_than_saved_is_a_rollback() {
     drop(identity);
     let next = claim(directory.path()).unwrap();
     let text = next.save_shard_generations(vec![2], 811).unwrap_err().to_string();
-    assert!(
-        text.contains("had saved 812 Raft state changes, but the directory now holds only 811"),
-        "{text}"
-    );
+    assert!(text.contains("had saved 812 Raft state changes, but the directory holds only 811"), "{text}");
     next.save_shard_generations(vec![2], 812).unwrap();
 }
 
@@ -275,7 +272,7 @@ fn an_overwritten_or_missing_rollback_marker_is_rejected() {
     drop(identity);
     let right = std::fs::read(&note).unwrap();
 
-    let words = ["is not as its broker left it", "can be adopted"];
+    let words = ["was overwritten by a copy or is incomplete", "can be adopted"];
     let refused = |what: &str| {
         let text = refusal(claim(directory.path()));
         assert!(text.contains(what) && words.iter().all(|word| text.contains(word)), "{text}");

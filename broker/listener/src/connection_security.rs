@@ -180,21 +180,24 @@ impl<'a> ConnectionSetup<'a> {
 
     async fn tls_handshake(&mut self, connection: Connection) -> io::Result<Box<dyn Duplex>> {
         let unserved = |what| io::Error::new(io::ErrorKind::InvalidData, what);
-        let certificates =
-            self.broker.security.certificates.as_ref().ok_or_else(|| {
-                unserved("a TLS connection was refused, because this broker has no tls-cert")
-            })?;
+        let certificates = self.broker.security.certificates.as_ref().ok_or_else(|| {
+            unserved("a TLS connection was refused, because this broker has no certificate (--tls-cert)")
+        })?;
         let begun = LazyConfigAcceptor::new(Acceptor::default(), read_ahead(connection)).await?;
         let (policy, listener) = (self.identity.policy, Arc::clone(&self.identity.client.listener));
         let named = begun.client_hello().alpn().and_then(|mut names| names.find_map(PeerProtocol::named));
         self.identity.peer_protocol = named.filter(|_| self.has_peers());
         let config = match self.identity.peer_protocol {
             Some(protocol) => certificates.for_peer(protocol).ok_or_else(|| {
-                unserved("a broker requested TLS, but peer-tls is plaintext on this broker")
+                unserved(
+                    "another broker requested TLS, but this broker runs with --peer-tls plaintext: use \
+                    the same value on all brokers",
+                )
             })?,
             None if policy.tls == TlsMode::Off => {
                 return Err(unserved(
-                    "a client requested TLS, but the grpc address has no scheme such as tls://",
+                    "a client requested TLS, but the --grpc listener is plaintext: connect without TLS, or \
+                     prefix its address with tls://",
                 ));
             }
             None => {

@@ -24,7 +24,7 @@ const GRPC_DEFAULT: &str = "127.0.0.1:9192";
 fn text(data_dir: &str, ready: &Ready, makes_topics: bool, security: &SecurityConfig) -> String {
     let Ready { grpc, kafka, http } = ready;
     let mut text = format!(
-        "\nraftlined {} is ready: one node for development, data in {data_dir}\n\n",
+        "\nraftlined {} is ready: one broker for development, data in {data_dir}\n\n",
         env!("CARGO_PKG_VERSION")
     );
     for (name, address) in kafka {

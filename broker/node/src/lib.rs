@@ -76,7 +76,7 @@ fn check(config: &Config) -> Result<(), Box<dyn std::error::Error>> {
     security.warnings(clock::Clock::start().now().wall).iter().for_each(|warning| print_error(warning));
     Ok(writeln!(
         std::io::stdout(),
-        "the configuration of node {} of cluster {} is valid; its ports and its data directory were not tried",
+        "the configuration of broker {} of cluster {} is valid; its ports and its data directory were not checked",
         config.node,
         config.cluster_name
     )?)
@@ -101,7 +101,7 @@ fn run_broker(config: Config, unread: &[String]) -> ExitCode {
     let runtime = match runtime {
         Ok(runtime) => runtime,
         Err(error) => {
-            print_error(&format_args!("the socket threads could not be started: {error}"));
+            print_error(&format_args!("the network threads could not be started: {error}"));
             return ExitCode::FAILURE;
         }
     };
@@ -142,8 +142,8 @@ fn raise_descriptor_limit() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let limit = getrlimit(Resource::Nofile);
     if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }) {
-        tracing::warn!(%error, soft = limit.current, hard = limit.maximum, "failed to raise the descriptor \
-            limit, so the broker can hold fewer partitions and connections. If it needs more, raise the \
-            limit yourself (ulimit -n)");
+        tracing::warn!(%error, soft_limit = limit.current, hard_limit = limit.maximum, "failed to raise the \
+            file descriptor limit, so the broker can hold fewer partitions and connections. If it needs \
+            more, raise the limit yourself (ulimit -n)");
     }
 }

@@ -194,8 +194,8 @@ fn start_engine(
 ) -> Result<Engine, ServeError> {
     if disk.kernel_is_too_old() {
         tracing::info!(
-            "files are fsynced individually, which is slower with many active partitions. Syncing them together \
-             (syncfs) needs Linux 5.8 or later, because older kernels do not report its write errors"
+            "this kernel is older than Linux 5.8, so the broker fsyncs each file separately instead of \
+             using syncfs. This is slower with many active partitions"
         );
     }
     let options = EngineOptions {
@@ -242,17 +242,15 @@ async fn release_directory(identity: &Arc<Identity>, is_right: bool) {
         Ok(Err(error)) => {
             tracing::warn!(
                 %error,
-                "failed to save how much each other broker has written to its disk. After a restart, this \
-                 broker may not notice if one of them was restored from an old backup. Check this broker's \
-                 disk"
+                "failed to save the counters with which this broker detects that another broker was \
+                 restored from an old backup. Check this broker's disk"
             )
         }
         Err(error) => {
             tracing::error!(
                 %error,
-                "failed to save how much each other broker has written to its disk. After a restart, this \
-                 broker may not notice if one of them was restored from an old backup. Check this broker's \
-                 disk"
+                "failed to save the counters with which this broker detects that another broker was \
+                 restored from an old backup. Check this broker's disk"
             )
         }
     }
@@ -354,12 +352,12 @@ async fn run(
     };
     drop(std::fs::remove_file(config.data_dir.join(ADDRESS_FILE)));
     if ended.is_ok() {
-        tracing::info!("stopping: handing leadership over");
+        tracing::info!("stopping: handing leadership over to other brokers");
         let handed_over = tokio::select! {
             handed_over = engine.drain(config.timings.drain + limits::DRAIN_SLACK) => handed_over,
             () = asked.immediate.cancelled() => false,
         };
-        tracing::info!(handed_over, "closing connections");
+        tracing::info!(all_leaderships_transferred = handed_over, "closing connections");
         // Finish HTTP requests while the other brokers are still reachable, since a response may need them.
         tokio::select! {
             () = serving.finish_http() => {}
@@ -514,15 +512,15 @@ fn log_start(
         node = %config.node,
         cluster = %config.cluster_name,
         cluster_id = identity.cluster_id().map(|id| id.to_string()),
-        incarnation = %identity.incarnation(),
-        boot = %boot,
+        data_dir_id = %identity.incarnation(),
+        process_run_id = %boot,
         data_dir = %config.data_dir.display(),
         formatted = identity.formatted(),
         grpc = %bound,
         advertised,
         peers = peers.join(","),
         shards = config.shards,
-        reserve_bytes,
+        disk_reserve_bytes = reserve_bytes,
         pid = std::process::id(),
         "broker started"
     );

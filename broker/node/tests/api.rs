@@ -325,7 +325,7 @@ async fn invalid_requests_get_a_specific_error() {
     assert!(error.code() == ErrorCode::InvalidRequest && error.message.contains("`from`"));
     let transfer = TransferRequest { topic: "t".to_owned(), partition: 0, to_node: Some(9) };
     let error = client.transfer(transfer).await.unwrap().into_inner().error.unwrap();
-    assert!(error.message.contains("node 9 has no replica"), "{}", error.message);
+    assert!(error.message.contains("broker 9 has no replica"), "{}", error.message);
 
     let huge = ProduceRequest { batch: Bytes::from(vec![0; 33 << 20]), ..request("t", 0, 0) };
     producing.requests.send(huge).await.unwrap();

@@ -106,7 +106,7 @@ async fn removed_broker_exits_with_the_reason() {
     remove(&mut cluster.client(1), 2, false).await.unwrap();
     let removed = cluster.nodes[1].take().unwrap();
     let why = removed.ended().await.unwrap_err().to_string();
-    assert!(why.contains("node 2 was removed from the cluster"), "{why}");
+    assert!(why.contains("broker 2 was removed from the cluster"), "{why}");
     assert_eq!(brokers(&mut cluster.client(3), 2).await, [1, 3]);
     create(&mut cluster.client(3), "t", 1, &[]).await;
     cluster.stop().await;

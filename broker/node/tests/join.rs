@@ -182,7 +182,7 @@ async fn join_with_the_wrong_cluster_name_or_a_used_node_id_is_rejected() {
     let first = start_single_broker(&directory.path().join("n1"), &[]).await;
     for (node, cluster, told) in [
         (2, "other", "a broker of cluster `other` sent a request to a broker of cluster `dev`"),
-        (1, "dev", "node 1"),
+        (1, "dev", "broker 1"),
     ] {
         let config = joining(&directory.path().join("new"), node, ANY, cluster, &[&first.address]);
         let ended = tokio::time::timeout(TEST_TIMEOUT, server::serve(config, Stop::default())).await.unwrap();

@@ -66,14 +66,14 @@ pub enum PeerProof {
 }
 
 impl PeerProof {
-    pub const MISSING: &str = "the connecting broker presented no certificate of a node of this cluster: \
-         start both brokers with --peer-tls required";
+    pub const MISSING: &str = "it presented no certificate of a broker of this cluster. Start both brokers \
+        with --peer-tls required";
 
     /// Returns the reason why the caller cannot be the node `claimed`, if there is one.
     fn rejection_reason(self, claimed: NodeId) -> Option<String> {
         match self {
             Self::Node(certified) if certified != claimed => {
-                Some(format!("its certificate belongs to node {certified}"))
+                Some(format!("its certificate belongs to broker {certified}"))
             }
             Self::Missing => Some(Self::MISSING.to_owned()),
             Self::Node(_) | Self::NotNeeded => None,
@@ -152,8 +152,8 @@ impl PeerService {
             Some(Frame::Hello(hello)) => self.check_hello(hello, proof).await?,
             Some(Frame::Batch(_)) | None => Err(Refusal {
                 reason: RefusalReason::Malformed.into(),
-                message: "protocol error: the connecting node did not begin with the handshake message \
-                    (hello). Check that both nodes run the same version of Raftline"
+                message: "a connection between brokers was refused, because it did not begin with a \
+                    handshake (hello). Run the same version of Raftline on all brokers"
                     .to_owned(),
             }),
         };
@@ -187,18 +187,19 @@ impl PeerService {
         let address = address.map(|address| address.to_string()).unwrap_or_default();
         if refusal.reason() == RefusalReason::UnknownNode {
             // Only a warning, since every joining broker is briefly unknown.
-            tracing::warn!(%address, reason = %refusal.message, "this node refused a connection from \
-                another node, so the two cannot replicate data until a retry succeeds");
+            tracing::warn!(remote_address = %address, "{}", refusal.message);
         } else {
-            tracing::error!(%address, reason = %refusal.message, "this node refused a connection from \
-                another node, so the two cannot replicate data until a retry succeeds");
+            tracing::error!(remote_address = %address, "{}", refusal.message);
         }
     }
 
     async fn check_hello(&self, hello: Hello, proof: PeerProof) -> io::Result<Result<Remote, Refusal>> {
         if let Some(why) = proof.rejection_reason(NodeId(hello.from_node)) {
-            let message =
-                format!("node {} refuses node {}: {why}", self.shared.local.identity.node(), hello.from_node);
+            let message = format!(
+                "broker {} refuses connections from broker {}: {why}",
+                self.shared.local.identity.node(),
+                hello.from_node
+            );
             return Ok(Err(Refusal { reason: RefusalReason::Certificate.into(), message }));
         }
         let (shared, uptime) = (Arc::clone(&self.shared), self.clock.monotonic().since(Monotonic::ZERO));
@@ -287,20 +288,15 @@ impl InboundConnection {
         if let Err(why) = outcome {
             let local = &self.service.shared.local;
             let message = format!(
-                "node {} of cluster `{}` closed the connection, because node {peer} sent invalid data \
-                 ({why}). If this repeats, run the same version of Raftline on both nodes; if they already \
-                 do, suspect a network fault or a bug",
-                local.identity.node(),
-                local.identity.cluster_name()
+                "broker {} closed its connection with broker {peer}, which sent invalid data ({why}). If \
+                 this repeats, check that both run the same version of Raftline",
+                local.identity.node()
             );
             let class = match self.class {
                 ConnectionClass::Bulk => "replication",
                 ConnectionClass::Control => "votes and heartbeats",
             };
-            tracing::error!(%peer, class, reason = %why, "node {peer} sent invalid data, so \
-                this node closed the connection. Node {peer} reconnects automatically. If this repeats, \
-                run the same version of Raftline on both nodes; if they already do, suspect a network \
-                fault or a bug");
+            tracing::error!(broker = %peer, connection = class, "{message}");
             let refusal = Refusal { reason: RefusalReason::Malformed.into(), message };
             drop(self.verdicts.try_send(PeerVerdict { verdict: Some(Verdict::Refusal(refusal)) }));
         }
@@ -343,24 +339,21 @@ async fn receive(
                         service.view.drops.count_damaged();
                         let reason = malformed.to_string();
                         if dropped.admit(&reason, service.clock.monotonic()) {
-                            tracing::warn!(peer = %remote.node, %reason, "dropped invalid log entries from \
-                                another node, which sends them again automatically. If this repeats, \
-                                suspect a network fault, faulty memory or a bug");
+                            tracing::warn!(broker = %remote.node, %reason, "dropped invalid log entries from \
+                                broker {}, which will send them again. If this repeats, check the network \
+                                and the memory of both machines", remote.node);
                         }
                         continue;
                     }
                     Impact::Replica(group) => {
                         let reason = format!(
-                            "node {} sent data that this node cannot store: {malformed}",
+                            "broker {} sent {malformed}. Run the same version of Raftline on all brokers",
                             remote.node
                         );
                         if dropped.admit(&reason, service.clock.monotonic()) {
                             tracing::error!(
                                 partition = service.view.name_of(group),
-                                %reason,
-                                "replica closed: it is offline on this node, because this version cannot \
-                                 decode one of its log entries. Run the same version of Raftline on all \
-                                 nodes"
+                                "replica closed: it is offline on this broker, because {reason}"
                             );
                         }
                         service.view.set_failed(group, reason.clone());

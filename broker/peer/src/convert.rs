@@ -52,8 +52,7 @@ pub(crate) enum Malformed {
     #[error("failed to decode the log entries in a message for Raft group {group}: {error}")]
     Entries { group: GroupId, error: EntryError },
     #[error(
-        "a log entry of Raft group {group} is intact, but this version cannot decode it, so the sender may \
-         run a newer Raftline ({error})"
+        "a log entry for Raft group {group} that is intact, but that this version cannot decode ({error})"
     )]
     NotUnderstood { group: GroupId, error: EntryError },
     #[error("a message for Raft group {group} contains log entry {} of term {}, which belongs to Raft \

@@ -194,8 +194,9 @@ impl Dialler {
         self.logged = KeyedLogLimit::new(limits::PEER_LOG_INTERVAL);
         self.reach = Reach::Reached;
         tracing::info!(
-            peer = %self.peer, address = %self.address, incarnation = %control.remote.incarnation,
-            boot = %control.remote.boot, protocol = control.remote.protocol, "connected to peer"
+            broker = %self.peer, address = %self.address, data_dir_id = %control.remote.incarnation,
+            process_run_id = %control.remote.boot, protocol_version = control.remote.protocol,
+            "connected to broker {}", self.peer
         );
         tokio::select! {
             ended = control.run_until_closed() => ended,
@@ -217,7 +218,7 @@ impl Dialler {
     async fn handshake(&self, class: ConnectionClass, socket: Box<dyn Duplex>) -> Result<Link, LinkFailure> {
         let queue = self.shared.known.with_peer(self.peer, |peer| Arc::clone(peer.queues.queue(class)));
         let queue = queue.ok_or_else(|| {
-            LinkFailure::PeerRejected("the other node is not a known member of this cluster".to_owned())
+            LinkFailure::PeerRejected("it is not a known member of this cluster".to_owned())
         })?;
         let guard = QueueGuard { connection: queue.attach(), queue: Arc::clone(&queue) };
         let remote = Arc::new(std::sync::OnceLock::new());
@@ -240,10 +241,7 @@ impl Dialler {
             Some(Verdict::Welcome(welcome)) => welcome,
             Some(Verdict::Refusal(refusal)) => return Err(LinkFailure::Refused(refusal)),
             None => {
-                let error =
-                    "the other node's answer to the handshake was neither an acceptance nor a refusal, so \
-                     it may run an incompatible version of Raftline"
-                        .to_owned();
+                let error = "the other broker sent an unknown kind of reply to the handshake".to_owned();
                 return Err(LinkFailure::NotReached { error, found: AddressState::Listener });
             }
         };
@@ -299,7 +297,7 @@ impl Dialler {
         let now = self.clock.monotonic();
         let is_starting = now.since(self.began) < limits::PEER_START_GRACE;
         if matches!(ended, LinkFailure::NotReached { .. }) && self.reach == Reach::Never && is_starting {
-            tracing::debug!(%peer, %address, error = %text, "peer is not reachable yet");
+            tracing::debug!(broker = %peer, %address, error = %text, "broker {peer} is not reachable yet");
             return;
         }
         if !self.logged.admit(&text, now) {
@@ -307,30 +305,34 @@ impl Dialler {
         }
         match ended {
             // Warn once per outage, whatever the errors. The heartbeat thread reports a peer that was reachable before.
-            LinkFailure::NotReached { .. } if self.reach == Reach::Never => {
-                tracing::warn!(%peer, %address, error = %text, "node {peer} cannot be reached: retrying. \
-                    If this persists, check that it is running and that its address is correct");
+            LinkFailure::NotReached { found, .. } if self.reach == Reach::Never => {
+                let check = match found {
+                    AddressState::Nothing => "its address and the network",
+                    AddressState::ClosedPort => "that it is running",
+                    AddressState::Listener | AddressState::NoFrames => {
+                        "that the address is its gRPC listener, and that its version and --peer-tls match"
+                    }
+                };
+                tracing::warn!(broker = %peer, %address, error = %text, "broker {peer} cannot be reached: retrying. \
+                    If this persists, check {check}");
                 self.reach = Reach::Missed;
             }
             LinkFailure::NotReached { .. } => {
-                tracing::debug!(%peer, %address, error = %text, "peer cannot be reached");
+                tracing::debug!(broker = %peer, %address, error = %text, "broker {peer} cannot be reached");
             }
             // If the rejection persists, this broker stops and logs the reason.
             LinkFailure::Refused(refusal) if refusal.reason() == RefusalReason::UnknownNode => {
-                tracing::warn!(%peer, %address, reason = %text, "node {peer} refused this node's \
-                    connection, so the two cannot replicate data until a retry succeeds")
+                tracing::warn!(broker = %peer, %address, "{text}")
             }
             LinkFailure::Refused(_) => {
-                tracing::error!(%peer, %address, reason = %text, "node {peer} refused this node's \
-                    connection, so the two cannot replicate data until a retry succeeds")
+                tracing::error!(broker = %peer, %address, "{text}")
             }
             LinkFailure::PeerRejected(_) => {
-                tracing::error!(%peer, %address, reason = %text, "this node refused to connect to node \
-                    {peer}, so the two cannot replicate data until the cause is fixed")
+                tracing::error!(broker = %peer, %address, "this broker refuses to connect to broker {peer}: {text}")
             }
             LinkFailure::Broke(_) => {
-                tracing::info!(%peer, %address, error = %text, "connection to peer lost: reconnecting \
-                    automatically")
+                tracing::info!(broker = %peer, %address, error = %text, "lost the connection to broker {peer}: \
+                    reconnecting")
             }
         }
     }
@@ -375,11 +377,7 @@ impl Link {
     async fn run_until_closed(&mut self) -> LinkFailure {
         match self.line.verdict().await {
             Ok(PeerVerdict { verdict: Some(Verdict::Refusal(refusal)) }) => LinkFailure::Refused(refusal),
-            Ok(_) => LinkFailure::Broke(
-                "protocol error: the peer answered the handshake twice, which \
-                indicates a bug or an incompatible version of Raftline"
-                    .to_owned(),
-            ),
+            Ok(_) => LinkFailure::Broke("the other broker answered the handshake twice".to_owned()),
             Err(why) => LinkFailure::Broke(why),
         }
     }

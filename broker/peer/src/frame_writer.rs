@@ -103,7 +103,7 @@ impl WriterState {
         ready!(self.outgoing.poll_write(&mut self.to, &mut Context::from_waker(of_stream)))?;
         let frame = ready!(self.frames.as_mut().poll_next(&mut Context::from_waker(of_queue)));
         self.outgoing.push_frame(frame.ok_or_else(|| {
-            io::Error::other("the connection was replaced by a newer connection to the same peer")
+            io::Error::other("the connection was replaced by a newer connection to the same broker")
         })?);
         Poll::Ready(Ok(()))
     }

@@ -75,9 +75,11 @@ impl Local {
         let theirs = hello.protocol_version..=hello.protocol_version_max.max(hello.protocol_version);
         let Some(protocol) = negotiate_version(&theirs) else {
             let text = format!(
-                "the connecting broker speaks protocol version {}, but the receiving broker speaks {}. The \
-                 versions are incompatible: run the same version of Raftline on both",
+                "broker {} speaks protocol version {}, but broker {} speaks {}. Run the same version of \
+                 Raftline on both",
+                hello.from_node,
                 format_versions(&theirs),
+                self.identity.node(),
                 format_versions(&PROTOCOL_VERSIONS)
             );
             return Err(self.refusal(RefusalReason::ProtocolVersion, hello, text));
@@ -96,8 +98,8 @@ impl Local {
         let (known, level) = (feature_level_max.max(1), self.identity.feature_level());
         (known < level).then(|| {
             format!(
-                "node {node} supports feature levels up to {known}, but this cluster is at {level} since its \
-                 upgrade was finalized: run a newer raftlined as node {node}"
+                "broker {node} supports feature levels up to {known}, but this cluster is at {level}: run a \
+                 newer raftlined on broker {node}"
             )
         })
     }
@@ -106,9 +108,11 @@ impl Local {
         let ours = self.identity.cluster_name();
         if hello.cluster_name != ours {
             let text = format!(
-                "the connecting broker belongs to cluster `{}`, but the receiving broker belongs to cluster \
-                 `{ours}`. Correct --cluster or --peer on the misconfigured broker",
-                printable(&hello.cluster_name)
+                "broker {} belongs to cluster `{}`, but broker {} belongs to cluster `{ours}`. Correct \
+                 --cluster or --peer on the misconfigured broker",
+                hello.from_node,
+                printable(&hello.cluster_name),
+                self.identity.node()
             );
             return Err(self.refusal(RefusalReason::OtherCluster, hello, text));
         }
@@ -116,8 +120,8 @@ impl Local {
             Ok(theirs) => theirs,
             Err(length) => {
                 let text = format!(
-                    "the connecting broker's cluster id has {length} bytes instead of 16, \
-                    which indicates a bug or an incompatible version of Raftline"
+                    "it sent a cluster id of {length} bytes instead of 16. Run the same version of Raftline \
+                     on both"
                 );
                 return Err(self.refusal(RefusalReason::Malformed, hello, text));
             }
@@ -125,9 +129,8 @@ impl Local {
         match (self.identity.cluster_id(), theirs) {
             (Some(ours), Some(theirs)) if ours != theirs => {
                 let text = format!(
-                    "the connecting broker's data belongs to cluster {theirs}, but the receiving broker's data \
-                     belongs to cluster {ours}. Both clusters are named `{}`: correct --peer or --data-dir on the \
-                     misconfigured broker",
+                    "they belong to different clusters that are both named `{}` (cluster ids {ours} and \
+                     {theirs}). Correct --peer or --data-dir on the misconfigured broker",
                     hello.cluster_name
                 );
                 Err(self.refusal(RefusalReason::OtherCluster, hello, text))
@@ -140,17 +143,18 @@ impl Local {
         let node = self.identity.node();
         if hello.to_node != node.0 {
             let text = format!(
-                "the connecting broker expected to reach node {}, but reached node {node}: correct the addresses \
-                 in --peer",
-                hello.to_node
+                "broker {} tried to reach broker {}, but reached broker {node} at that address. Correct the \
+                 addresses in --peer",
+                hello.from_node, hello.to_node
             );
             return Err(self.refusal(RefusalReason::NotTheReceiver, hello, text));
         }
         let ours = self.identity.incarnation();
         if hello.to_incarnation != 0 && hello.to_incarnation != ours.0 {
             let text = format!(
-                "node {node}'s data directory was emptied or swapped. The connecting broker expects the directory \
-                 with id {}, but node {node} now has the one with id {ours}: restore the original directory",
+                "broker {node}'s data directory was emptied or swapped. Its id is now {ours}, but broker {} \
+                 expects {}. Restore broker {node}'s original directory",
+                hello.from_node,
                 Incarnation(hello.to_incarnation)
             );
             return Err(self.refusal(RefusalReason::NotTheReceiver, hello, text));
@@ -163,7 +167,8 @@ impl Local {
         let found = Incarnation(hello.from_incarnation);
         if from == self.identity.node() {
             let text = format!(
-                "both brokers are configured as node {from}: give each broker a unique --node-id, and correct --peer"
+                "both brokers are configured as broker {from}. Give each broker a unique --node-id, and \
+                 correct --peer"
             );
             return Err(self.refusal(RefusalReason::UnknownNode, hello, text));
         }
@@ -174,10 +179,9 @@ impl Local {
         if self.members.get(from).is_none() {
             let members: Vec<String> = self.members.members().iter().map(NodeId::to_string).collect();
             let text = format!(
-                "node {from} is not among this cluster's brokers ({}). If node {from} has only just joined, this \
-                 error clears by itself. If `raftline cluster recover` ran while that node was down, it must join \
-                 again with an empty data directory. Otherwise correct its --node-id, or start it with --join \
-                 instead of --peer",
+                "broker {from} is not among this cluster's brokers ({}). This is normal if it has only just \
+                 joined. Otherwise check its --node-id, or add it to the cluster by starting it with --join \
+                 and an empty data directory",
                 members.join(", ")
             );
             return Err(self.refusal(RefusalReason::UnknownNode, hello, text));
@@ -187,7 +191,8 @@ impl Local {
         match self.identity.check_peer(from, found, start) {
             Ok(PeerDiskStatus::Known) => {}
             Ok(PeerDiskStatus::First) => {
-                tracing::info!(peer = %from, incarnation = %found, "recorded the id of a new peer's data directory")
+                tracing::info!(broker = %from, data_dir_id = %found, "first contact with broker {from}: \
+                    saved the id of its data directory")
             }
             Ok(PeerDiskStatus::Other { known }) => {
                 let text = other_disk(from, known, found);
@@ -198,9 +203,10 @@ impl Local {
                 return Err(self.refusal(RefusalReason::OldCopy, hello, text));
             }
             Err(error) => {
+                let own = self.identity.node();
                 let text = format!(
-                    "the receiving broker could not record the id of the connecting broker's data \
-                     directory: {error}. Check the receiving broker's disk"
+                    "broker {own} could not update its identity file ({error}). Check the disk of broker \
+                     {own}"
                 );
                 return Err(self.refusal(RefusalReason::Unspecified, hello, text));
             }
@@ -210,10 +216,9 @@ impl Local {
 
     fn refusal(&self, reason: RefusalReason, hello: &Hello, why: String) -> Refusal {
         let message = format!(
-            "node {} of cluster `{}` refuses a connection that claims to come from node {}: {why}",
+            "broker {} refuses connections from broker {}: {why}",
             self.identity.node(),
-            self.identity.cluster_name(),
-            hello.from_node,
+            hello.from_node
         );
         Refusal { reason: reason.into(), message }
     }
@@ -225,20 +230,20 @@ impl Local {
         let found = Incarnation(welcome.incarnation);
         if node != dialled {
             return Err(format!(
-                "node {node} answers where node {dialled} was expected: correct the addresses in --peer"
+                "broker {node} answers where broker {dialled} was expected. Correct the addresses in --peer"
             ));
         }
         let theirs = cluster_id(&welcome.cluster_id).map_err(|length| {
             format!(
-                "node {node} answers with a cluster id of {length} bytes instead of 16, which \
-                indicates a bug or an incompatible version of Raftline"
+                "broker {node} sent a cluster id of {length} bytes instead of 16. Run the same version of \
+                 Raftline on both brokers"
             )
         })?;
         match (self.identity.cluster_id(), theirs) {
             (Some(ours), Some(theirs)) if ours != theirs => {
                 return Err(format!(
-                    "node {node} belongs to cluster {theirs}, but this node belongs to cluster {ours}: \
-                     correct --peer or --data-dir on the misconfigured node"
+                    "broker {node} belongs to cluster {theirs}, but this broker belongs to cluster {ours}. \
+                     Correct --peer or --data-dir on the misconfigured broker"
                 ));
             }
             _ => {}
@@ -254,8 +259,8 @@ impl Local {
         if !PROTOCOL_VERSIONS.contains(&protocol) {
             let ours = format_versions(&PROTOCOL_VERSIONS);
             return Err(format!(
-                "node {node} chose protocol version {protocol}, but this node supports {ours}: run the \
-                 same version of Raftline on both nodes"
+                "broker {node} chose protocol version {protocol}, but this broker supports {ours}. Run the \
+                 same version of Raftline on both brokers"
             ));
         }
         let boot = BootId(welcome.boot);
@@ -263,22 +268,19 @@ impl Local {
         match self.identity.check_peer(node, found, start) {
             Ok(PeerDiskStatus::Known) => {}
             Ok(PeerDiskStatus::First) => {
-                tracing::info!(peer = %node, incarnation = %found, "recorded the id of a new peer's data directory")
+                tracing::info!(broker = %node, data_dir_id = %found, "first contact with broker {node}: \
+                    saved the id of its data directory")
             }
             Ok(PeerDiskStatus::Other { known }) => return Err(other_disk(node, known, found)),
             Ok(PeerDiskStatus::RolledBack(outdated)) => return Err(old_copy(node, outdated)),
             Err(error) => {
                 return Err(format!(
-                    "could not record the id of node {node}'s data directory: {error}. \
-                    Check this node's disk"
+                    "this broker could not update its identity file ({error}). Check its disk"
                 ));
             }
         }
         self.identity.mark_accepted().map_err(|error| {
-            format!(
-                "could not record that node {node} accepted this node: {error}. Check \
-                this node's disk"
-            )
+            format!("this broker could not update its identity file ({error}). Check its disk")
         })?;
         Ok(Remote { node, incarnation: found, boot, protocol })
     }
@@ -298,32 +300,31 @@ fn format_versions(versions: &RangeInclusive<u32>) -> String {
 /// Returns the refusal message for a broker that was removed from the cluster and returns with the same data directory.
 pub(crate) fn removed_disk(node: NodeId, disk: Incarnation) -> String {
     format!(
-        "node {node} was removed from the cluster, and the cluster no longer uses its data directory (id {disk}). \
-         If that directory has the last copy of any records, `raftline cluster restore` recovers them into another \
-         cluster. To have the node join again, start it with an empty data directory and --join"
+        "broker {node} was removed from the cluster, together with its data directory (id {disk}). To add \
+         it again, start it with an empty data directory and --join. Keep the old directory if it has the \
+         last copy of any records: `raftline cluster restore` can read them"
     )
 }
 
 fn other_disk(node: NodeId, known: Incarnation, found: Incarnation) -> String {
     format!(
-        "node {node} is registered with data directory id {known}, but connected with id {found}: its data \
-         directory was emptied or swapped, and an empty directory cannot reuse the node's identity. Restore the \
-         original directory. If it is lost, run `raftline cluster replace {node}` against any other broker, and \
-         start node {node} again"
+        "the data directory of broker {node} was emptied or swapped (its id is {found} instead of {known}). \
+         Restore the original directory. If it is lost, run `raftline cluster replace {node}` and restart \
+         broker {node}"
     )
 }
 
 fn old_copy(node: NodeId, outdated: Rollback) -> String {
     match outdated {
         Rollback::Started { known, found } => format!(
-            "node {node} previously reported start count {known} (how often a broker has started on its data \
-             directory), but now reports {found}. That directory is an old copy, or a second process runs on a \
-             copy of it. A copy lacks the node's latest acknowledged writes: restore the original directory"
+            "broker {node} runs on an old copy of its data directory, which may lack acknowledged writes \
+             (its count of broker starts fell from {known} to {found}). Stop it, and restore the original \
+             directory"
         ),
         Rollback::Recorded { known, found } => format!(
-            "node {node} previously reported {known} changes of Raft state saved in its data directory, but \
-             reports only {found} now: that directory is an old copy, or its disk was rolled back to a snapshot. \
-             It lacks the writes that the node has acknowledged since: restore the original directory"
+            "broker {node} runs on an old copy or disk snapshot of its data directory, which lacks \
+             acknowledged writes (the directory had {known} changes of Raft state, and has {found} now). \
+             Stop it, and restore the original directory"
         ),
     }
 }
@@ -403,7 +404,7 @@ mod tests {
 
         let (reason, text) = refusal(|hello| hello.to_node = 3);
         assert_eq!(reason, RefusalReason::NotTheReceiver);
-        assert!(text.contains("reach node 3") && text.contains("but reached node 1"), "{text}");
+        assert!(text.contains("reach broker 3") && text.contains("but reached broker 1"), "{text}");
 
         let (reason, text) = refusal(|hello| hello.to_incarnation = 0xb1);
         assert_eq!(reason, RefusalReason::NotTheReceiver);
@@ -411,11 +412,11 @@ mod tests {
 
         let (reason, text) = refusal(|hello| hello.from_node = 9);
         assert_eq!(reason, RefusalReason::UnknownNode);
-        assert!(text.contains("node 9") && text.contains("1, 2, 3"), "{text}");
+        assert!(text.contains("broker 9") && text.contains("1, 2, 3"), "{text}");
 
         let (reason, text) = refusal(|hello| hello.from_node = 1);
         assert_eq!(reason, RefusalReason::UnknownNode);
-        assert!(text.contains("both brokers are configured as node 1"), "{text}");
+        assert!(text.contains("both brokers are configured as broker 1"), "{text}");
 
         let (reason, _) = refusal(|hello| hello.cluster_id = Bytes::from_static(b"short"));
         assert_eq!(reason, RefusalReason::Malformed);
@@ -449,7 +450,7 @@ mod tests {
         one.identity.save_feature_level(2).unwrap();
         let refusal = one.check_hello(&hello).unwrap_err();
         assert_eq!(refusal.reason(), RefusalReason::ProtocolVersion);
-        let told = "node 2 supports feature levels up to 1, but this cluster is at 2";
+        let told = "broker 2 supports feature levels up to 1, but this cluster is at 2";
         assert!(refusal.message.contains(told), "{}", refusal.message);
         let welcome = Welcome { feature_level_max: 1, ..two.welcome(6) };
         assert!(one.check_welcome(NodeId(2), &welcome).unwrap_err().contains(told));
@@ -485,7 +486,7 @@ mod tests {
             let refusal = one.check_hello(&Hello { from_boot: boot, ..old.clone() }).unwrap_err();
             assert_eq!(refusal.reason(), RefusalReason::OldCopy);
             let text = refusal.message;
-            assert!(text.contains("start count 2 (how") && text.contains("now reports 1"), "{text}");
+            assert!(text.contains("starts fell from 2 to 1"), "{text}");
         }
         let twin = Hello { from_boot: 0x44, ..next.hello(NodeId(1)) };
         assert_eq!(one.check_hello(&twin).unwrap_err().reason(), RefusalReason::OldCopy);
@@ -535,6 +536,6 @@ mod tests {
         let text = two.check_welcome(NodeId(1), &one.welcome(6)).unwrap_err();
         assert!(text.contains("00000022") && text.contains("00000011"), "{text}");
         let text = two.check_welcome(NodeId(3), &one.welcome(6)).unwrap_err();
-        assert!(text.contains("node 1 answers where node 3"), "{text}");
+        assert!(text.contains("broker 1 answers where broker 3"), "{text}");
     }
 }

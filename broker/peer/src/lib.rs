@@ -290,7 +290,8 @@ impl SharedPeers {
                 // Skip removed brokers: after a restart, the metadata may be older than the identity file.
                 for broker in image.brokers.values().filter(|it| !self.local.identity.is_removed(it.node)) {
                     if self.known.add(broker.node, &broker.grpc_address) {
-                        tracing::info!(peer = %broker.node, address = broker.grpc_address, "discovered a broker of the cluster");
+                        tracing::info!(broker = %broker.node, address = broker.grpc_address,
+                            "discovered a broker of the cluster");
                     }
                 }
                 followed = Some(image);
@@ -348,9 +349,8 @@ impl SharedPeers {
                 // The process is stopping.
                 Ok(Err(IdentityError::Released)) | Err(_) => return false,
                 Ok(Err(error)) => {
-                    tracing::warn!(%error, peer = %node, "another broker's data directory was replaced, \
-                        and this broker failed to save the new directory's id: retrying. If this repeats, \
-                        check this broker's disk");
+                    tracing::warn!(%error, broker = %node, "failed to save the id of broker {node}'s new \
+                        data directory: retrying. If this repeats, check this broker's disk");
                     return false;
                 }
             }
@@ -370,9 +370,8 @@ impl SharedPeers {
         // The write blocks, so it runs on another thread. The process stops only after the mark is written.
         tokio::task::spawn_blocking(move || {
             if let Err(error) = shared.local.identity.mark_refused(&message) {
-                tracing::error!(%error, "the cluster rejected this broker's data directory as an old copy, \
-                    and the broker failed to mark the directory as unusable. The broker stops: do not \
-                    start it on this directory again");
+                tracing::error!(%error, "failed to mark the data directory as unusable after the cluster \
+                    rejected it as an old copy. Do not start a broker on this directory again");
             }
             shared.refused.send_replace(Some(Rejection { message, is_old_copy: true }));
         });
@@ -388,9 +387,8 @@ impl SharedPeers {
             Ok(Err(error)) => {
                 tracing::warn!(
                     %error,
-                    "failed to save how much each other broker has written to its disk. After a restart, \
-                     this broker may not notice if one of them was restored from an old backup. Check this \
-                     broker's disk"
+                    "failed to save the counters with which this broker detects that another broker was \
+                     restored from an old backup. Check this broker's disk"
                 )
             }
         }

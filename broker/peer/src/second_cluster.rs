@@ -27,10 +27,10 @@ impl SharedPeers {
             return;
         }
         let reason = format!(
-            "This broker started a second cluster named `{name}`: node {other} of the existing one expects node \
-             {node} to have disk {expected}, but this data directory is a different one. Restore the original \
-             directory. If it is lost, run `raftline cluster replace {node}` against node {other}, empty this \
-             directory, and start with --join and the address of node {other}.",
+            "This broker started a second cluster named `{name}` by mistake, because its data directory is \
+             not the one (id {expected}) that broker {node} has in the existing cluster. Restore the \
+             original directory. If it is lost, run `raftline cluster replace {node}` against broker \
+             {other}, empty this directory, and start with --join and the address of broker {other}.",
             name = hello.cluster_name,
             other = hello.from_node,
         );

@@ -341,7 +341,10 @@ async fn an_oversized_frame_is_refused_with_a_message() {
     assert!(matches!(caller.verdict().await, Verdict::Welcome(_)));
     tokio::io::AsyncWriteExt::write_all(&mut caller.writer, &[0xff; 4]).await.unwrap();
     let verdict = caller.verdict().await;
-    assert!(matches!(&verdict, Verdict::Refusal(it) if it.message.contains("a frame of")), "{verdict:?}");
+    assert!(
+        matches!(&verdict, Verdict::Refusal(it) if it.message.contains("bytes exceeds the limit")),
+        "{verdict:?}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

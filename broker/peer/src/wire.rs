@@ -137,12 +137,9 @@ impl FrameReader {
         self.fill(bytes).await?;
         let found = self.buffer.split_to(bytes);
         let mut classes = [ConnectionClass::Bulk, ConnectionClass::Control].into_iter();
-        classes.find(|class| found == preface(*class)[..]).ok_or_else(|| {
-            invalid(
-                "protocol error: the connection does not start with the bytes that \
-                 identify a Raftline broker",
-            )
-        })
+        classes
+            .find(|class| found == preface(*class)[..])
+            .ok_or_else(|| invalid("the other side does not speak Raftline's protocol between brokers"))
     }
 
     pub(crate) async fn verdict(&mut self) -> io::Result<PeerVerdict> {
@@ -157,7 +154,7 @@ impl FrameReader {
             let (number, entries) = (take_size(&mut bytes)?, take_sized(&mut bytes)?);
             let place = messages_of(&mut frame).get_mut(number).and_then(entries_of);
             *place.ok_or_else(|| {
-                invalid("protocol error: log entries are attached to a type of message that cannot carry any")
+                invalid("log entries are attached to a type of message that cannot carry any")
             })? = entries;
         }
         Ok(frame)
@@ -171,7 +168,10 @@ impl FrameReader {
             size = self.buffer.get_u32_le() as usize;
         }
         if size > self.bytes_max {
-            return Err(invalid(format!("a frame of {size} bytes exceeds the limit of {}", self.bytes_max)));
+            return Err(invalid(format!(
+                "a message of {size} bytes exceeds the limit of {}",
+                self.bytes_max
+            )));
         }
         if size <= BUFFER_BYTES.max(self.buffer.len()) {
             self.fill(size).await?;
@@ -210,7 +210,7 @@ async fn read_some(
     match read
         .or_else(|error| if error.kind() == io::ErrorKind::UnexpectedEof { Ok(0) } else { Err(error) })?
     {
-        0 => Err(io::Error::new(io::ErrorKind::UnexpectedEof, "closed by the peer")),
+        0 => Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the other broker closed the connection")),
         _ => Ok(()),
     }
 }
@@ -240,7 +240,10 @@ impl KeepAliveTimer {
         let more = |ticks| (ticks > 0).then(|| ticks + 1);
         let ticks = self.silence.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more).unwrap_or(0);
         match limits::PEER_PING_INTERVAL * ticks.saturating_sub(1) > self.class.ping_timeout() {
-            true => Err(io::Error::new(io::ErrorKind::TimedOut, "timed out waiting for data from the peer")),
+            true => Err(io::Error::new(
+                io::ErrorKind::TimedOut,
+                "timed out waiting for data from the other broker",
+            )),
             false => Ok(()),
         }
     }
@@ -269,14 +272,14 @@ fn put_size(into: &mut BytesMut, size: usize) {
 fn take_size(from: &mut Bytes) -> io::Result<usize> {
     from.try_get_u32_le()
         .map(|size| size as usize)
-        .map_err(|_| invalid("protocol error: a message is truncated in the middle of a size field"))
+        .map_err(|_| invalid("a message is truncated in the middle of a size field"))
 }
 
 fn take_sized(from: &mut Bytes) -> io::Result<Bytes> {
     let size = take_size(from)?;
-    (size <= from.len()).then(|| from.split_to(size)).ok_or_else(|| {
-        invalid("protocol error: a part of a message claims to be larger than the whole message")
-    })
+    (size <= from.len())
+        .then(|| from.split_to(size))
+        .ok_or_else(|| invalid("a part of a message claims to be larger than the whole message"))
 }
 
 fn take_head<M: Message + Default>(from: &mut Bytes) -> io::Result<M> {

@@ -180,7 +180,7 @@ impl Cluster {
             failed => {
                 self.forwarder.forget(node);
                 let status = failed.and_then(Result::err);
-                tracing::debug!(%node, ?status, "the controller did not respond");
+                tracing::debug!(broker = %node, ?status, "the controller did not respond");
                 Err(ControllerError::OutcomeUnknown.into())
             }
         }
@@ -344,7 +344,7 @@ impl Cluster {
             let is_final = matches!(refused.reason, Reason::LimitExceeded | Reason::InvalidRequest);
             if is_final && self.internal_topic_lines.admit(self.clock.monotonic()).is_some() {
                 tracing::warn!(
-                    why = refused.text,
+                    cause = refused.text,
                     topic = topic.name,
                     "failed to create an internal topic: features that depend on it are unavailable"
                 );

@@ -86,10 +86,10 @@ impl CopyChecks {
                     // Moves have to keep working during a rolling upgrade.
                     Err(why) if why == OTHER_VERSION => {
                         tracing::warn!(
-                            %node,
+                        broker = %node,
                             partition = self.view.name_of(group),
-                            "the broker's version is too old to verify its replica's checksums: the reassignment \
-                             continues without that check"
+                            "broker {node} runs a version that is too old to verify its replica's \
+                             checksums: the reassignment continues without that check"
                         );
                     }
                     Ok(_) | Err(_) => unverified.push(node),

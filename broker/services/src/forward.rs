@@ -83,7 +83,7 @@ impl Forwarder {
         let broker = connected.map_err(|_| Refused {
             reason: Reason::NotLeader,
             text: format!(
-                "node {node} at {address}, which must handle this request, cannot be reached: try again"
+                "broker {node} at {address}, which must handle this request, cannot be reached: try again"
             ),
             leader: None,
         })?;
@@ -120,12 +120,11 @@ impl Forwarder {
     ) -> Result<(T, Vec<Bytes>), String> {
         let asked = async {
             if !self.view.is_alive(node) {
-                return Err("the broker that was asked is down".to_owned());
+                return Err("the queried broker is down".to_owned());
             }
-            let other =
-                self.connection(node).await.map_err(|_| "the broker that was asked cannot be reached")?;
+            let other = self.connection(node).await.map_err(|_| "the queried broker cannot be reached")?;
             let answer = self.unless_down(node, other.inspect(json_text(inquiry))).await;
-            answer.ok_or("the broker that was asked is down")?.map_err(|status| status.message().to_owned())
+            answer.ok_or("the queried broker is down")?.map_err(|status| status.message().to_owned())
         };
         decoded(inquiry.timeout(), asked).await
     }

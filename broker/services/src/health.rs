@@ -129,8 +129,8 @@ impl Health {
         }
         warnings.extend(self.view.alarms().repaired_tail.map(|group| {
             format!(
-                "the newest log entries of {} were damaged, so the damaged log tail was replicated again from the \
-                 leader: check the disk, and that it honours fsync",
+                "the disk lost or damaged the newest records of {}, so the damaged log tail was replicated \
+                 again from the leader. Check the disk, and that it honours fsync",
                 self.view.name_of(group)
             )
         }));

@@ -128,12 +128,12 @@ impl RecoveryCheck {
         let is_recovering = record.recovery().is_some_and(|recovery| recovery.survivor.is_some());
         let leader = copies.iter().find(|(_, copy)| matches!(copy, CopyState::Readable { leads: true, .. }));
         let reason = match leader.filter(|_| !is_recovering) {
-            Some((node, _)) => format!("node {node} leads it"),
+            Some((node, _)) => format!("broker {node} leads it"),
             None => better_copy(&copies, survivor)?,
         };
         Some(format!(
-            "{topic}/{index} was not recovered, because {reason}. The controller can reach that node, but this \
-             command may not have: check this machine's connection to the node, then run the command again"
+            "{topic}/{index} was not recovered, because {reason}. This command may have overlooked that \
+             broker: check that this machine can reach it, then run the command again"
         ))
     }
 
@@ -166,12 +166,12 @@ fn better_copy(copies: &BTreeMap<NodeId, CopyState>, survivor: NodeId) -> Option
     };
     copies.iter().find_map(|(node, copy)| match copy {
         CopyState::Readable { last, .. } => {
-            (*last > kept).then(|| format!("node {node} has a more complete copy"))
+            (*last > kept).then(|| format!("broker {node} has a more complete copy"))
         }
         CopyState::Unknown => {
-            Some(format!("node {node} is still loading its copy, or hangs and must be stopped first"))
+            Some(format!("broker {node} is still loading its copy, or hangs and must be stopped first"))
         }
-        CopyState::Unsupported => (kept == (0, 0)).then(|| format!("node {node} still has a usable copy")),
+        CopyState::Unsupported => (kept == (0, 0)).then(|| format!("broker {node} still has a usable copy")),
         CopyState::Unusable => None,
     })
 }
@@ -185,13 +185,13 @@ mod tests {
         let readable = |term, index| CopyState::Readable { last: (term, index), leads: false };
         let blamed = |copies: &[CopyState], survivor| {
             let copies = (1..).map(NodeId).zip(copies.iter().copied()).collect();
-            better_copy(&copies, NodeId(survivor)).map(|reason| reason[..6].to_owned())
+            better_copy(&copies, NodeId(survivor)).map(|reason| reason[..8].to_owned())
         };
         assert_eq!(blamed(&[readable(2, 5), readable(1, 9), CopyState::Unsupported], 1), None);
-        assert_eq!(blamed(&[readable(2, 5), readable(1, 9)], 2).as_deref(), Some("node 1"));
+        assert_eq!(blamed(&[readable(2, 5), readable(1, 9)], 2).as_deref(), Some("broker 1"));
         assert_eq!(blamed(&[CopyState::Unusable, readable(0, 0)], 9), None);
-        assert_eq!(blamed(&[CopyState::Unusable, readable(1, 1)], 9).as_deref(), Some("node 2"));
-        assert_eq!(blamed(&[readable(2, 5), CopyState::Unknown], 1).as_deref(), Some("node 2"));
-        assert_eq!(blamed(&[CopyState::Unsupported], 9).as_deref(), Some("node 1"));
+        assert_eq!(blamed(&[CopyState::Unusable, readable(1, 1)], 9).as_deref(), Some("broker 2"));
+        assert_eq!(blamed(&[readable(2, 5), CopyState::Unknown], 1).as_deref(), Some("broker 2"));
+        assert_eq!(blamed(&[CopyState::Unsupported], 9).as_deref(), Some("broker 1"));
     }
 }

@@ -84,8 +84,9 @@ impl Replica {
             return;
         }
         let belongs = entries.iter().all(|entry| self.kind.accepts(&entry.body));
-        let foreign =
-            ShardAlarm::Unexpected("a peer sent a log entry of a type that this Raft group cannot contain");
+        let foreign = ShardAlarm::Unexpected(
+            "another broker sent a log entry of a type that this Raft group cannot contain",
+        );
         let checked =
             if belongs { self.group.check_entries(&entries, payload.is_some()) } else { Err(foreign) };
         if let Err(alarm) = checked {
@@ -309,9 +310,7 @@ impl Replica {
             Ok(memberships) => memberships,
             Err(ReplayError::Closed) => return,
             Err(ReplayError::Twice) => {
-                let alarm = ShardAlarm::Unexpected(
-                    "the log of a Raft group was loaded a second time while its replica was running",
-                );
+                let alarm = ShardAlarm::Unexpected("a running replica's log was loaded a second time");
                 Context::new(&mut self.group, turn).alarm(alarm);
                 return;
             }

@@ -295,7 +295,7 @@ impl Sender {
         }
         let was_up = self.streams.remove(&node).is_some_and(|stream| stream.up);
         tracing::debug!(%node, reason, was_up, "produce stream ended");
-        let reason = format!("node {node}: {reason}");
+        let reason = format!("broker {node}: {reason}");
         let view = self.cluster.view();
         for index in 0..self.lanes.len() {
             let entry = &mut self.lanes[index];
@@ -514,7 +514,7 @@ impl Sender {
         if let (Some(leader), Some((id, _))) =
             (leader.filter(|leader| *leader != node), entry.lane.unanswered_since())
         {
-            let reason = format!("node {node} did not answer, and node {leader} leads now");
+            let reason = format!("broker {node} did not answer, and broker {leader} leads now");
             entry.lane.stream_lost(id, &reason);
             entry.stall_check_at = None;
             self.in_flight.remove_lane(index);

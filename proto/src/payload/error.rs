@@ -71,7 +71,8 @@ impl fmt::Display for PayloadError {
             Self::Gap { expected, found } => {
                 write!(
                     formatter,
-                    "a placeholder for compacted entries declares {expected} offsets, but its entries add up to {found}"
+                    "the marker for entries removed by compaction declares {expected} offsets, but its \
+                     entries add up to {found}"
                 )
             }
             Self::Invalid { what } => write!(formatter, "invalid {what}"),

@@ -100,20 +100,14 @@ pub enum SlotError {
     #[error("the record has the unknown format version {found} (the newest known version is {VERSION})")]
     Version { found: u16 },
     /// A record with an unexpected sequence.
-    #[error(
-        "records in the file of Raft terms and votes are missing or out of order: expected record {expected}, \
-         found record {found}"
-    )]
+    #[error("expected record {expected}, found record {found}")]
     Sequence {
         /// The sequence number that the record at this position must have.
         expected: u64,
         found: u64,
     },
     /// A record from another file, after a lost or misdirected write.
-    #[error(
-        "the file of Raft terms and votes contains a record from another version of that file: the record has \
-         generation {found}, but the file has generation {expected}"
-    )]
+    #[error("the record belongs to generation {found} of the file, not to generation {expected}")]
     Generation {
         /// How often the file of Raft terms and votes has been opened (its generation), according to its header.
         expected: u32,

@@ -132,7 +132,7 @@ fn corruption_of_a_synced_record_is_rejected_with_its_location() {
             };
             let StateError::Damaged { file, at, .. } = &error else { panic!("{error}") };
             assert_eq!((file, *at), (&dir().join("state"), slot * 64));
-            assert!(error.to_string().contains("may hold this broker's vote"), "{error}");
+            assert!(error.to_string().contains("stores the broker's votes"), "{error}");
         }
     }
     // The mark itself was never acted on.

@@ -128,7 +128,7 @@ fn the_error_names_file_position_and_reason() {
     for part in [
         "/data/groups/7/0000000000000001.segment",
         "byte 508",
-        "fsynced up to position 1544",
+        "in data that was already fsynced",
         "checksum mismatch",
         "Nothing was cut",
     ] {

@@ -115,7 +115,12 @@ async fn an_old_backup_copied_over_the_directory_is_rejected() {
     let (note, right_note) = (dir.join("recorded"), dir.join("right-note"));
     std::fs::rename(&note, &right_note).expect("it is there");
     copy(&backup.join("."), &dir);
-    assert_start_fails(&mut cluster, node, &["is not as its broker left it", "`recorded` is a copy"]).await;
+    assert_start_fails(
+        &mut cluster,
+        node,
+        &["was overwritten by a copy or is incomplete", "`recorded` is a copy"],
+    )
+    .await;
     std::fs::remove_file(&note).expect("it is there");
     assert_start_fails(&mut cluster, node, &["`recorded` is missing"]).await;
     std::fs::rename(&right_note, &note).expect("it is there");
@@ -147,8 +152,12 @@ async fn an_old_copy_of_a_directory_is_rejected() {
     let status = wait_for("the broker's end", async || cluster.exit_status(node)).await;
     let log = cluster.log(node);
     assert!(!status.success() && log.contains("old copy"), "{log}");
-    assert_start_fails(&mut cluster, node, &["was refused by a peer earlier, so no broker may start on it"])
-        .await;
+    assert_start_fails(
+        &mut cluster,
+        node,
+        &["was rejected by the cluster earlier, so no broker may start on it"],
+    )
+    .await;
     produce(&client, 50).await;
 }
 
@@ -225,11 +234,15 @@ async fn a_disk_rolled_back_to_a_snapshot_is_rejected_and_no_record_is_lost() {
     assert_start_fails(
         &mut cluster,
         node,
-        &["changes of Raft state", "its disk was rolled back", "restore the original"],
+        &["changes of Raft state", "an old copy or disk snapshot", "restore the original"],
     )
     .await;
-    assert_start_fails(&mut cluster, node, &["was refused by a peer earlier, so no broker may start on it"])
-        .await;
+    assert_start_fails(
+        &mut cluster,
+        node,
+        &["was rejected by the cluster earlier, so no broker may start on it"],
+    )
+    .await;
     let mut consumer = client.consumer(ConsumerConfig::default());
     consumer.assign_topic(TOPIC, StartAt::Start).await.expect("the topic is there");
     for number in 0..acknowledged {

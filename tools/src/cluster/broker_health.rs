@@ -87,7 +87,7 @@ impl BrokerChecks {
 
     fn text(&self, node: NodeId) -> String {
         let mut text =
-            format!("node {node} is {}\n", if self.is_healthy() { "healthy" } else { "not healthy" });
+            format!("broker {node} is {}\n", if self.is_healthy() { "healthy" } else { "not healthy" });
         let judgements =
             [("live", &self.not_live), ("ready", &self.not_ready), ("safe to stop", &self.not_safe_to_stop)];
         for (what, against) in judgements {
@@ -113,7 +113,7 @@ mod tests {
         let last = NodeHealth::default().not_safe_to_stop(vec!["t/0".into()]);
         let judged = BrokerChecks::of(Ok(status(Some(last))));
         assert!(judged.is_healthy());
-        assert_eq!(judged.text(NodeId(3)), "node 3 is healthy\n  live\n  ready\n  not safe to stop: t/0\n");
+        assert_eq!(judged.text(NodeId(3)), "broker 3 is healthy\n  live\n  ready\n  not safe to stop: t/0\n");
         let late = NodeHealth::default().not_ready(vec!["behind".into()]);
         assert!(!BrokerChecks::of(Ok(status(Some(late)))).is_healthy());
         assert!(

@@ -57,7 +57,7 @@ impl Health {
         for (node, status) in &sight.nodes {
             match status {
                 Err(error @ AdminError::NodeSilent { .. }) => problems.push(error.to_string()),
-                Err(error) => problems.push(format!("node {node} could not be queried: {error}")),
+                Err(error) => problems.push(format!("broker {node} could not be queried: {error}")),
                 Ok(status) => {
                     problems.extend(of_peers(sight, status));
                     let own = Self::of_broker(status);
@@ -90,7 +90,7 @@ impl Health {
                 .iter()
                 .filter(|it| !it.condition.as_ref().is_some_and(|it| it.disk_slow))
                 .filter_map(slow_sync);
-            own.cloned().chain(slow).map(move |warning| format!("node {node}: {warning}"))
+            own.cloned().chain(slow).map(move |warning| format!("broker {node}: {warning}"))
         });
         Self { problems, warnings: warnings.into_iter().flatten().chain(told).collect() }
     }
@@ -134,9 +134,9 @@ fn few_voters(sight: &ClusterSnapshot) -> Option<String> {
     let (wanted, brokers) = (sight.voters_wanted(), sight.metadata.brokers.len());
     (matches!(wanted.len(), 1 | 2) && brokers >= 3).then(|| {
         format!(
-            "of {brokers} brokers, only node {} can vote in the metadata group, so the \
-                metadata cannot change while a voter is down. Uncordon brokers (`raftline cluster \
-                uncordon NODE`) or raise the voter count (`raftline cluster voters 3`)",
+            "of {brokers} brokers, only broker {} can vote in the metadata group, so the metadata cannot \
+             change while a voter is down. Uncordon brokers (`raftline cluster uncordon NODE`) or raise the \
+             voter count (`raftline cluster voters 3`)",
             output::nodes(&wanted)
         )
     })
@@ -145,7 +145,7 @@ fn few_voters(sight: &ClusterSnapshot) -> Option<String> {
 /// Reports a broker's own reasons for not being ready for clients.
 fn unready(status: &NodeStatus) -> Option<String> {
     let reasons = &status.health.as_ref()?.not_ready;
-    (!reasons.is_empty()).then(|| format!("node {} is not ready: {}", status.node, reasons.join("; ")))
+    (!reasons.is_empty()).then(|| format!("broker {} is not ready: {}", status.node, reasons.join("; ")))
 }
 
 /// The number of free inodes below which the health check may report a disk as running out of them. Each partition
@@ -156,7 +156,7 @@ fn of_node(status: &NodeStatus) -> Vec<String> {
     let node = status.node;
     let mut problems = Vec::new();
     let (free, reserve) = (status.disk_free_bytes, status.disk_reserve_bytes);
-    let left = || format!("node {node} has {} of disk left", output::bytes(free));
+    let left = || format!("broker {node} has {} of disk left", output::bytes(free));
     if free < reserve {
         let reserve = output::bytes(reserve);
         problems.push(format!(
@@ -173,8 +173,8 @@ fn of_node(status: &NodeStatus) -> Vec<String> {
     let (files_free, files_max) = (status.files_free, status.files_max);
     if files_free < FREE_INODES_MIN && files_free * 10 < files_max {
         problems.push(format!(
-            "node {node}: its disk has only {files_free} of {files_max} inodes free: delete \
-                topics or other files on that disk"
+            "broker {node}: its disk has only {files_free} of {files_max} inodes free: delete topics or \
+             other files on that disk"
         ));
     }
     let condition = status.condition.clone().unwrap_or_default();
@@ -192,40 +192,41 @@ fn of_node(status: &NodeStatus) -> Vec<String> {
                 )
             }
         };
-        problems.push(format!("node {node}: {what}"));
+        problems.push(format!("broker {node}: {what}"));
     }
     if condition.clock_off {
         problems.push(format!(
-            "node {node}: its wall clock jumped or differs from the other brokers', so time-based retention is \
-             paused. Correct the clock. If the cluster has fewer than three brokers, also run `raftline cluster \
-             trust-clock {node}`"
+            "broker {node}: its wall clock jumped or differs from the other brokers', so time-based \
+             retention is paused. Correct the clock. If the cluster has fewer than three brokers, also run \
+             `raftline cluster trust-clock {node}`"
         ));
     }
-    problems
-        .extend(slow_sync(status).filter(|_| condition.disk_slow).map(|text| format!("node {node}: {text}")));
+    problems.extend(
+        slow_sync(status).filter(|_| condition.disk_slow).map(|text| format!("broker {node}: {text}")),
+    );
     let (open, max) = (status.descriptors_open, status.descriptors_max);
     if status.descriptors_short {
         problems.push(format!(
-            "node {node}: partitions had to wait for a free file descriptor in the last minute (limit {max}): \
-             raise the limit (ulimit -n) and restart the broker"
+            "broker {node}: partitions had to wait for a free file descriptor in the last minute (limit \
+             {max}): raise the limit (ulimit -n) and restart the broker"
         ));
     } else if open * 10 > max * 9 {
         problems.push(format!(
-            "node {node} has {open} of {max} file descriptors open: raise its limit (ulimit -n) and restart it"
+            "broker {node} has {open} of {max} file descriptors open: raise its limit (ulimit -n) and restart it"
         ));
     }
     if status.connections_refused {
         problems.push(format!(
-            "node {node} rejected connections in the last minute because it reached its connection limit: close \
-             idle clients, or raise its file descriptor limit (ulimit -n; values above 16384 allow no more \
-             connections) and restart it"
+            "broker {node} rejected connections in the last minute because it reached its connection limit: \
+             close idle clients, or raise its file descriptor limit (ulimit -n; values above 16384 allow no \
+             more connections) and restart it"
         ));
     }
     if status.alarm_count > 0 {
         let last = status.alarms.last().map_or(String::new(), |alarm| {
             let place = match (alarm.group, alarm.topic.as_str()) {
                 (0, _) => "the metadata log".to_owned(),
-                (group, "") => format!("group {group}"),
+                (group, "") => format!("Raft group {group}"),
                 (_, topic) => format!("{topic}/{}", alarm.partition),
             };
             format!(", most recently in {place}: {}", alarm.text)
@@ -235,8 +236,8 @@ fn of_node(status: &NodeStatus) -> Vec<String> {
             count => format!("{count} alarms"),
         };
         problems.push(format!(
-            "node {node} has raised {raised} since it started{last}. An alarm means that an internal consistency \
-             check failed, because of a bug or a faulty disk or peer"
+            "broker {node} has raised {raised} since it started{last}. An alarm is a failed internal \
+             consistency check"
         ));
     }
     problems
@@ -262,7 +263,7 @@ fn of_peers(sight: &ClusterSnapshot, status: &NodeStatus) -> Vec<String> {
         .map(|peer| {
             let why =
                 if peer.last_error.is_empty() { String::new() } else { format!(" ({})", peer.last_error) };
-            format!("node {node} cannot reach node {} at {}{why}", peer.node, peer.address)
+            format!("broker {node} cannot reach broker {} at {}{why}", peer.node, peer.address)
         })
         .collect()
 }
@@ -272,12 +273,13 @@ fn of_peers(sight: &ClusterSnapshot, status: &NodeStatus) -> Vec<String> {
 fn closed(status: &NodeStatus) -> Vec<String> {
     let node = status.node;
     let told = |replica: &ReplicaStatus| match (replica.failure.as_str(), replica.role.as_str()) {
-        ("", "opening" | "voteless") => Some(format!(
-            "node {node} has not opened {} yet, so that replica is still offline",
-            group_name(replica)
-        )),
+        ("", "opening" | "voteless") => {
+            Some(format!("broker {node} has not loaded its replica of {} yet", group_name(replica)))
+        }
         ("", _) => None,
-        (failure, _) => Some(format!("node {node} has closed {}: {failure}", group_name(replica))),
+        (failure, _) => {
+            Some(format!("broker {node} took its replica of {} offline: {failure}", group_name(replica)))
+        }
     };
     status.replicas.iter().filter_map(told).collect()
 }
@@ -289,8 +291,8 @@ fn joining(status: &NodeStatus) -> Option<String> {
         status.replicas.iter().filter(|it| it.role == "joining").map(group_name).collect();
     (!places.is_empty()).then(|| {
         format!(
-            "node {} cannot vote in {} until it has caught up with a leader, so it does not count toward a \
-             majority there yet",
+            "broker {} cannot vote in {} until it has caught up with a leader, so it does not count toward \
+             a majority there yet",
             status.node,
             abbreviate(&places)
         )
@@ -321,9 +323,9 @@ fn leaderless(sight: &ClusterSnapshot) -> Vec<String> {
         let has = if places.len() == 1 { "has" } else { "have" };
         let (places, replicas) = (abbreviate(&places), output::nodes(&replicas));
         format!(
-            "{places} {has} no leader: a majority of nodes {replicas} has to be up, with their replicas \
-             online{witness}. If the data of those brokers is permanently lost, see \
-             `raftline partition recover`"
+            "{places} {has} no leader: a majority of brokers {replicas} has to be up, with their replicas \
+             online{witness}. If the data of those brokers is permanently lost, see `raftline partition \
+             recover`"
         )
     };
     among.into_iter().map(line).collect()
@@ -343,12 +345,11 @@ fn out_of_sync(sight: &ClusterSnapshot) -> Vec<String> {
     let is_there = |node: u32| sight.nodes.contains_key(&node);
     let line = |(node, places): (u32, Vec<String>)| match (is_there(node), abbreviate(&places)) {
         (true, places) => {
-            format!("node {node} is not in sync in {places}{}", backlog_suffix(backlogs.of_node(node)))
+            format!("broker {node} is not in sync in {places}{}", backlog_suffix(backlogs.of_node(node)))
         }
         (false, places) => format!(
-            "a replica of {places} was lost with node {node}: start node {node} with an \
-                empty data directory and --join, or move its replicas to other brokers (raftline cluster \
-                drain {node})"
+            "a replica of {places} was lost with broker {node}: start broker {node} with an empty data \
+             directory and --join, or move its replicas to other brokers (raftline cluster drain {node})"
         ),
     };
     lacking.into_iter().map(line).chain(last_copies(sight)).collect()
@@ -411,7 +412,7 @@ fn behind(sight: &ClusterSnapshot) -> Vec<String> {
             let committed = committed.get(&replica.group).copied().unwrap_or(0);
             let lag = committed.saturating_sub(replica.last_index);
             if lag > LAG_ENTRIES {
-                problems.push(format!("node {node} is {lag} entries behind in {}", group_name(replica)));
+                problems.push(format!("broker {node} is {lag} entries behind in {}", group_name(replica)));
             }
         }
     }
@@ -433,7 +434,7 @@ fn unfinalized_upgrade(sight: &ClusterSnapshot) -> Option<String> {
 fn missing_kafka_listeners(sight: &ClusterSnapshot) -> Option<String> {
     let brokers = &sight.metadata.brokers;
     let without = brokers.iter().filter(|broker| broker.kafka_address.is_none());
-    let without: Vec<String> = without.map(|broker| format!("node {}", broker.node)).collect();
+    let without: Vec<String> = without.map(|broker| format!("broker {}", broker.node)).collect();
     (!without.is_empty() && without.len() < brokers.len()).then(|| {
         format!(
             "there is no Kafka listener on {}, so Kafka clients cannot use the partitions whose leader is there. \
@@ -474,13 +475,13 @@ fn uneven_leaders(sight: &ClusterSnapshot) -> Option<String> {
     if led.len() > 1 && total >= led.len() && *most == total {
         let node = led.iter().find(|(_, count)| *count == most).map_or(0, |(node, _)| *node);
         return Some(format!(
-            "node {node} leads all {total} replicated partitions, and the other brokers lead none. {hint}"
+            "broker {node} leads all {total} replicated partitions, and the other brokers lead none. {hint}"
         ));
     }
     let fair = total / led.len();
     if most - least > (fair / 2).max(2) {
         let counts: Vec<String> =
-            led.iter().map(|(node, count)| format!("node {node} leads {count}")).collect();
+            led.iter().map(|(node, count)| format!("broker {node} leads {count}")).collect();
         return Some(format!("leaders are uneven: {}. {hint}", counts.join(", ")));
     }
     None

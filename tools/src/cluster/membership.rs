@@ -21,7 +21,11 @@ use tokio::time::Instant;
 pub async fn set_cordoned(common: &GlobalOptions, node: u32, cordoned: bool) -> anyhow::Result<()> {
     common.client().await?.admin().set_cordoned(NodeId(node), cordoned).await?;
     let gets = if cordoned { "no new replicas" } else { "new replicas again" };
-    print_outcome(common, &json!({ "node": node, "cordoned": cordoned }), &format!("node {node} gets {gets}"))
+    print_outcome(
+        common,
+        &json!({ "node": node, "cordoned": cordoned }),
+        &format!("broker {node} gets {gets}"),
+    )
 }
 
 /// Sets a broker's leader priority.
@@ -38,7 +42,7 @@ pub async fn set_priority(common: &GlobalOptions, node: u32, priority: u32) -> a
     print_outcome(
         common,
         &json!({ "node": node, "priority": priority }),
-        &format!("node {node} has priority {priority}: {follows}"),
+        &format!("broker {node} has priority {priority}: {follows}"),
     )
 }
 
@@ -54,8 +58,8 @@ pub async fn remove(common: &GlobalOptions, node: u32) -> anyhow::Result<()> {
     let moved = drain(&admin, &metadata, node).await?;
     admin.remove_broker(broker, Removal::Drained).await?;
     let said = format!(
-        "Removed node {node} from the cluster. Its process exits, and its data directory can \
-            be deleted (partitions moved: {moved})"
+        "Removed broker {node} from the cluster. Its process exits, and its data directory can be deleted \
+         (partitions moved: {moved})"
     );
     print_outcome(common, &json!({ "node": node, "removed": true, "moved": moved }), &said)
 }
@@ -100,8 +104,8 @@ pub async fn replace(
     };
     if no_wait {
         let said = format!(
-            "Abandoned the data directory of node {node}. To rebuild its replicas, start node {node} with an \
-             empty data directory, {JOIN}{rest}"
+            "Abandoned the data directory of broker {node}. To rebuild its replicas, start broker {node} \
+             with an empty data directory, {JOIN}{rest}"
         );
         return print_outcome(common, &json!({ "node": node, "done": false }), &said);
     }
@@ -117,21 +121,21 @@ pub async fn replace(
             asked = true;
             let _ = writeln!(
                 io::stderr(),
-                "waiting for node {node}: start it with an empty data directory, {JOIN}"
+                "waiting for broker {node}: start it with an empty data directory, {JOIN}"
             );
         } else if is_up && said.elapsed() >= PROGRESS_INTERVAL {
             said = Instant::now();
             let held = partitions(&metadata).filter(|found| found.replicas.contains(&node)).count();
             let backlog = backlog_suffix(Backlogs::fetch(&admin, &metadata).await.of_node(node));
             let _ =
-                writeln!(io::stderr(), "node {node} has {} of {held} replicas again{backlog}", held - left);
+                writeln!(io::stderr(), "broker {node} has {} of {held} replicas again{backlog}", held - left);
         }
         tokio::time::sleep(POLL).await;
     }
     print_outcome(
         common,
         &json!({ "node": node, "done": true }),
-        &format!("node {node} has all its replicas again{rest}"),
+        &format!("broker {node} has all its replicas again{rest}"),
     )
 }
 

@@ -49,13 +49,13 @@ pub async fn run(
     }
     let (moves, said) = match shift {
         Reassignment::Add if !find_broker(&metadata, node)?.alive => {
-            bail!("node {node} does not answer: start it first, with --join if it is new")
+            bail!("broker {node} does not answer: start it first, with --join if it is new")
         }
         Reassignment::Add => {
-            (Layout::of(&metadata).plan_add(node), format!("node {node} has its share of the replicas"))
+            (Layout::of(&metadata).plan_add(node), format!("broker {node} has its share of the replicas"))
         }
         Reassignment::Drain => {
-            (checked_drain_plan(&metadata, node)?, format!("node {node} has no replicas of partitions"))
+            (checked_drain_plan(&metadata, node)?, format!("broker {node} has no replicas of partitions"))
         }
         Reassignment::Cancel => return cancel(common, &admin, &metadata, node).await,
     };
@@ -76,7 +76,7 @@ pub async fn run(
 pub fn find_broker(metadata: &ClusterMetadata, node: u32) -> anyhow::Result<&BrokerInfo> {
     metadata.brokers.iter().find(|broker| broker.node == node).ok_or_else(|| {
         let known: Vec<u32> = metadata.brokers.iter().map(|broker| broker.node).collect();
-        anyhow::anyhow!("the cluster has no node {node}: its nodes are {}", output::nodes(&known))
+        anyhow::anyhow!("the cluster has no broker {node}: its brokers are {}", output::nodes(&known))
     })
 }
 
@@ -101,7 +101,8 @@ async fn until_empty(admin: &Admin, node: u32) -> anyhow::Result<()> {
             let mut partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
             ensure!(
                 !partitions.any(|found| found.replicas.contains(&node)),
-                "node {node} received new replicas in the meantime: run `raftline cluster cordon {node}`, then retry"
+                "broker {node} received new replicas in the meantime: run `raftline cluster cordon {node}`, \
+                 then retry"
             );
             return Ok(());
         };
@@ -110,7 +111,7 @@ async fn until_empty(admin: &Admin, node: u32) -> anyhow::Result<()> {
             let (left, to) = (1 + leaving.count(), output::nodes(&replicas));
             let _ = writeln!(
                 io::stderr(),
-                "replicas left on node {node}: {left}; waiting for {topic}/{partition} to be copied to nodes {to}"
+                "replicas left on broker {node}: {left}; waiting for {topic}/{partition} to be copied to brokers {to}"
             );
         }
         tokio::time::sleep(POLL).await;
@@ -121,9 +122,9 @@ fn checked_drain_plan(metadata: &ClusterMetadata, node: u32) -> anyhow::Result<V
     let stuck = without_majority(metadata, node);
     ensure!(
         stuck.is_empty(),
-        "nothing was moved: {} lacks a reachable majority, or a reachable replica with all \
-            records. Start the missing brokers. If node {node}'s disk is lost, see `raftline cluster \
-            replace {node}` and `raftline partition recover`",
+        "nothing was moved: {} lacks a reachable majority, or a reachable replica with all records. Start \
+         the missing brokers. If broker {node}'s disk is lost, see `raftline cluster replace {node}` and \
+         `raftline partition recover`",
         abbreviate(&stuck)
     );
     Layout::of(metadata).plan_drain(node).map_err(|stuck| {
@@ -217,7 +218,7 @@ async fn cancel(
         OutputFormat::Json => print_json(&json!({ "node": node, "taken_back": taken_back }))?,
         OutputFormat::Text if taken_back.is_empty() && !refused.is_empty() => {}
         OutputFormat::Text if taken_back.is_empty() => {
-            print(&format!("No replicas are moving to or from node {node}\n"))?;
+            print(&format!("No replicas are moving to or from broker {node}\n"))?;
         }
         OutputFormat::Text => print(&format!("Cancelled moves: {}\n", taken_back.join(", ")))?,
     }

@@ -64,8 +64,8 @@ impl<'s> Survivors<'s> {
         let chosen = self.0.iter().find(|(on, replica)| *on == node && is_as_good(replica));
         chosen.copied().with_context(|| {
             format!(
-                "node {node} has no usable copy of {what} that is as complete as the copy on node {most}: use \
-                 --to {most}"
+                "broker {node} has no usable copy of {what} that is as complete as the copy on broker \
+                 {most}: use --to {most}"
             )
         })
     }
@@ -148,21 +148,21 @@ impl<'s> Loss<'s> {
         let closed = match self.closed.as_slice() {
             [] => String::new(),
             nodes => format!(
-                ". THE OFFLINE COPY ON NODE {} MAY HOLD MORE RECORDS: `raftline cluster health` says why that \
-                 replica was taken offline",
+                ". THE OFFLINE COPY ON BROKER {} MAY HOLD MORE RECORDS: `raftline cluster health` says why \
+                 that replica was taken offline",
                 output::nodes(nodes)
             ),
         };
         match &self.survivor {
             Ok((node, ReplicaStatus { start_offset, end_offset, .. })) => format!(
-                "{place}: node {node} has the offsets from {start_offset} up to \
-                    {end_offset}; acknowledged records from {} on may be lost{closed}\n",
+                "{place}: broker {node} has the offsets from {start_offset} up to {end_offset}; \
+                 acknowledged records from {} on may be lost{closed}\n",
                 self.unsure_from().unwrap_or_default()
             ),
             Err(why) => match self.recreate_on {
                 Some(node) => format!(
-                    "{place}: ALL its records are lost, including any on node {}. The partition restarts empty on \
-                     node {node}{closed}\n",
+                    "{place}: ALL its records are lost, including any on broker {}. The partition restarts \
+                     empty on broker {node}{closed}\n",
                     output::nodes(&self.partition.replicas)
                 ),
                 None if self.has_copy => format!("{place}: {why}{closed}\n"),
@@ -344,17 +344,17 @@ pub async fn metadata(common: &GlobalOptions, args: RecoverArgs) -> anyhow::Resu
     let unsure = match replica.last_index.saturating_sub(replica.commit_index) {
         0 => String::new(),
         count => format!(
-            "Node {node} has {count} metadata changes that may never have been committed. The recovery keeps \
-             them. If they create or move partitions, `raftline partition recover --all` lists those partitions \
-             afterwards. If they add a broker that is unreachable, that broker's data directory is abandoned \
-             too.\n"
+            "Broker {node} has {count} metadata changes that may never have been committed. The recovery \
+             keeps them. If they create or move partitions, `raftline partition recover --all` lists those \
+             partitions afterwards. If they add a broker that is unreachable, that broker's data directory \
+             is abandoned too.\n"
         ),
     };
     let plan = format!(
-        "The metadata will be recovered from node {node}. Topics, configs and schemas that this node has not \
-         received are lost.\nUser and ACL changes may be lost too: a revoked password or permission may become \
-         valid again.\nThe data directories of node {} are permanently abandoned, with all their replicas. \
-         Partitions without a leader: {}\n{}{unsure}",
+        "The metadata will be recovered from broker {node}. Topics, configs and schemas that this broker \
+         has not received are lost.\nUser and ACL changes may be lost too: a revoked password or permission \
+         may become valid again.\nThe data directories of broker {} are permanently abandoned, with all \
+         their replicas. Partitions without a leader: {}\n{}{unsure}",
         output::nodes(&nodes),
         losses.len(),
         losses.iter().map(Loss::line).collect::<String>()

@@ -89,7 +89,7 @@ fn line(RestoredPartition { name, record, source }: &RestoredPartition) -> Strin
     let cut =
         if *is_cut { "; TRUNCATED, because the copy is damaged or was taken during a write" } else { "" };
     format!(
-        "{name}: the offsets from {} up to {}, from node {node}; replicas: {}{cut}{}",
+        "{name}: the offsets from {} up to {}, from broker {node}; replicas: {}{cut}{}",
         offsets.start,
         offsets.end,
         record.replicas.len(),
@@ -98,7 +98,7 @@ fn line(RestoredPartition { name, record, source }: &RestoredPartition) -> Strin
 }
 
 fn damaged(nodes: &[NodeId]) -> String {
-    let remark = |node| format!("; THE COPY OF NODE {node} IS DAMAGED, and may have held more");
+    let remark = |node| format!("; THE COPY OF BROKER {node} IS DAMAGED, and may have held more");
     nodes.iter().map(remark).collect()
 }
 

@@ -169,7 +169,7 @@ impl Report {
             "\nVerdict: BROKEN.\n"
         };
         if let Some(folder) = &self.folder {
-            text += &format!("The data and logs of all nodes are kept in {folder}\n");
+            text += &format!("The data and logs of all brokers are kept in {folder}\n");
         }
         text
     }

@@ -171,7 +171,8 @@ fn cause(
             let remedy = if members < paces.len() && behind.len() > 1 {
                 "More members would help"
             } else {
-                "More members would not help: each partition is read by only one member"
+                "More members would not help, because only one member can read each partition: speed up the \
+                 consumers"
             };
             ("too-slow", format!("the group's members are too slow; {rates}. {remedy}"))
         }

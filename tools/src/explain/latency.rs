@@ -57,8 +57,8 @@ pub(super) async fn explain(
         ]
         .map(|(name, label)| milliseconds(it.mean(name, label)));
         format!(
-            "broker {node}, averages: commit {commit}, first fetch {fetched}, fsync {sync}, \
-            processing time {turn}, peer round trip {trip}"
+            "broker {node}, averages: commit {commit}, first fetch {fetched}, fsync {sync}, processing time \
+             {turn}, round trip to other brokers {trip}"
         )
     });
     let slowest = seen

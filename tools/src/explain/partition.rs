@@ -92,7 +92,7 @@ impl PartitionView<'_> {
         }
         let clauses = nodes.iter().map(|node| match self.problem(*node) {
             Some(_) if Some(*node) == last && self.status(*node).is_none() => {
-                format!("broker {node} led it and is down")
+                format!("broker {node}, its last leader, is down")
             }
             Some(why) => why,
             None => format!("broker {node} is up"),
@@ -133,13 +133,14 @@ impl PartitionView<'_> {
             _ if is_in_sync => return None,
             _ if !unheard.is_empty() && own.last_index < committed => {
                 format!(
-                    "cannot reach {} and lacks entries through {committed}, the last committed log index",
-                    brokers(&unheard)
+                    "cannot reach {} and is {} log entries behind",
+                    brokers(&unheard),
+                    committed - own.last_index
                 )
             }
             _ if !unheard.is_empty() => format!("cannot reach {}", brokers(&unheard)),
             _ if own.last_index < committed => {
-                format!("lacks entries through {committed}, the last committed log index")
+                format!("is {} log entries behind", committed - own.last_index)
             }
             _ if self.info.leader_node.is_some() => "is not in sync yet".to_owned(),
             _ if self.info.witnesses.contains(&node) => {
@@ -154,11 +155,11 @@ impl PartitionView<'_> {
         match (self.sight.nodes.get(&node), replica(self.sight, node, self.info.group)) {
             (Some(Err(error)), _) => format!("broker {node}: {error}"),
             (_, None) => format!("broker {node}: no replica"),
-            (_, Some(it)) if !it.failure.is_empty() => format!("broker {node}: closed: {}", it.failure),
+            (_, Some(it)) if !it.failure.is_empty() => format!("broker {node}: offline: {}", it.failure),
             (_, Some(it)) if it.term == 0 => format!("broker {node}: {}", it.role),
             (_, Some(ReplicaStatus { role, term, last_index, durable_index, commit_index, .. })) => format!(
-                "broker {node}: {role} in term {term}, has entries through {last_index}, fsynced through \
-                 {durable_index}, committed through {commit_index}"
+                "broker {node}: {role} in term {term}; last log entry {last_index}, last fsynced \
+                 {durable_index}, last committed {commit_index}"
             ),
         }
     }

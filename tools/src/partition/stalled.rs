@@ -34,9 +34,10 @@ impl StalledMoves {
             (self.0.entry(info.group).or_insert_with(Instant::now), format!("{topic}/{}", info.partition));
         anyhow::ensure!(
             since.elapsed() < REPAIR_WAIT,
-            "the move of {name} is stalled: the partition has no leader, and its replica on node {node} is closed \
-             (offline). The copies on {} are kept. If `raftline cluster health` does not show that replica as \
-             repaired, run `raftline partition recover {name}`.\nThe replica went offline because: {failure}",
+            "the move of {name} is stalled: the partition has no leader, and its replica on broker {node} \
+             is offline. The copies on {} are kept. If `raftline cluster health` does not show that replica \
+             as repaired, run `raftline partition recover {name}`.\nThe replica went offline because: \
+             {failure}",
             output::nodes(&info.removing)
         );
         Ok(())

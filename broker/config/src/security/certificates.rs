@@ -156,9 +156,9 @@ impl LoadedFiles {
             let own = Arc::new(files::read_key_pair(&files.peer.0, &files.peer.1)?);
             if Holder::of(&own.cert[0]).and_then(|holder| holder.node(cluster)) != Some(node) {
                 let reason = format!(
-                    "other brokers would not accept it as node {node}: it needs the alternative name URI:{uri}. \
-                     Reissue it with: openssl x509 -req -in node.csr -CA ca.pem -CAkey ca.key -days 365 -extfile \
-                     <(echo subjectAltName=DNS:HOST,URI:{uri}) -out node.pem",
+                    "other brokers would not accept it as broker {node}: it needs the alternative name \
+                     URI:{uri}. Reissue it with: openssl x509 -req -in node.csr -CA ca.pem -CAkey ca.key \
+                     -days 365 -extfile <(echo subjectAltName=DNS:HOST,URI:{uri}) -out node.pem",
                     uri = node_uri(cluster, node)
                 );
                 return Err(FileError::new(&files.peer.0, reason));

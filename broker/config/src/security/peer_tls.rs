@@ -119,11 +119,11 @@ impl ServerCertVerifier for NodeVerifier {
         self.trusted.verify_server_chain(shown, chain, now)?;
         match (Holder::of(shown).and_then(|holder| holder.node(&self.cluster)), self.node) {
             (None, _) => Err(Error::General(format!(
-                "the other broker's certificate does not identify a node of cluster `{}`",
+                "the other broker's certificate does not identify a broker of cluster `{}`",
                 self.cluster
             ))),
             (Some(named), Some(wanted)) if named != wanted => Err(Error::General(format!(
-                "the other broker's certificate belongs to node {named}, not to node {wanted}"
+                "the other broker's certificate belongs to broker {named}, not to broker {wanted}"
             ))),
             (Some(_), _) => Ok(ServerCertVerified::assertion()),
         }

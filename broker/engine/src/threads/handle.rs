@@ -43,7 +43,7 @@ pub struct Shards {
 
 impl Shards {
     pub fn new(senders: Vec<Sender<Submission, Completion>>) -> Self {
-        assert!(!senders.is_empty(), "a node has at least one shard");
+        assert!(!senders.is_empty(), "a broker has at least one shard");
         let sinks = Sinks::new(senders.len());
         Self { senders, sinks, next_request: Arc::new(AtomicU64::new(1)) }
     }

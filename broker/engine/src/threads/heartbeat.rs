@@ -70,9 +70,9 @@ impl HeartbeatSender {
     pub fn send(&self, news: HeartbeatEvent) {
         if let Err(TrySendError::Full(news)) = self.0.try_send(news) {
             tracing::warn!(
-                ?news,
-                "the heartbeat thread is falling behind, so it missed a status update. The next heartbeat \
-                 repeats the update. If this recurs, check whether the broker is short of CPU time"
+                update = ?news,
+                "this broker is processing heartbeats too slowly, and skipped a status update. If this \
+                 repeats, check whether the broker is short of CPU time"
             );
         }
     }
@@ -260,17 +260,19 @@ impl<S: PeerSender> HeartbeatThread<S> {
                 log_own(&self.logged_condition, condition)
             }
             LivenessChange::Condition(Condition { stopping: true, .. }) => {
-                tracing::info!(%peer, "peer is stopping")
+                tracing::info!(broker = %peer, "broker {peer} is stopping")
             }
-            LivenessChange::Up => tracing::info!(%peer, "peer is up"),
-            LivenessChange::Down => tracing::warn!(%peer, "peer is down: it does not answer. Its \
-                partitions elect new leaders where a majority of replicas remains. Check that broker and \
-                the network"),
-            LivenessChange::Reset => tracing::info!(%peer, "peer restarted or reconnected"),
+            LivenessChange::Up => tracing::info!(broker = %peer, "broker {peer} is up"),
+            LivenessChange::Down => {
+                tracing::warn!(broker = %peer, "broker {peer} is down: it does not answer. The \
+                partitions that it led elect new leaders if they still have a majority. Check that broker \
+                and the network")
+            }
+            LivenessChange::Reset => tracing::info!(broker = %peer, "broker {peer} restarted or reconnected"),
             LivenessChange::Condition(Condition { stuck, full, slow, clock_off, .. })
                 if stuck.is_empty() && !full && !slow && !clock_off =>
             {
-                tracing::info!(%peer, "peer is healthy");
+                tracing::info!(broker = %peer, "broker {peer} is healthy");
             }
             LivenessChange::Condition(Condition { stuck, full, slow, clock_off, .. }) => {
                 let ills = [
@@ -281,7 +283,7 @@ impl<S: PeerSender> HeartbeatThread<S> {
                     clock_off.then_some("its clock jumped or differs from the other brokers' clocks"),
                 ];
                 let ills: Vec<&str> = ills.into_iter().flatten().collect();
-                tracing::warn!(%peer, "peer is unhealthy: {}", ills.join("; "));
+                tracing::warn!(broker = %peer, "broker {peer} is unhealthy: {}", ills.join("; "));
             }
         }
     }
@@ -294,8 +296,8 @@ fn log_own(before: &Condition, now: &Condition) {
         ([], _) => tracing::info!("all partition threads (shards) are making progress again"),
         (stuck, _) => tracing::error!(
             shards = ?stuck,
-            "shards are stalled: these partition threads, or their disk, have stopped responding. Other brokers \
-             take over as leaders of their partitions. Check the disk"
+            "shards are stalled: some of the threads that serve partitions, or their disk, have stopped \
+             responding. Other brokers take over as leaders of their partitions. Check the disk"
         ),
     }
     match (before.clock_off, now.clock_off) {

@@ -426,7 +426,8 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
         tracing::error!(
             %error,
             "a sync failed: the broker stops at once because the disk's contents are unknown. Check the \
-             disk. After a restart, the broker rereads its logs and fetches missing entries from its peers"
+             disk. After a restart, the broker rereads its logs and fetches missing entries from the other \
+             brokers"
         );
         std::process::abort();
     }
@@ -515,8 +516,8 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
     fn segments_installed(&mut self, group: GroupId, through: Index) {
         tracing::info!(
             partition = self.links.view.name_of(group),
-            %through,
-            "the replica received its log from another broker as whole segment files, and installed them"
+            last_index = %through,
+            "the replica copied the leader's segment files to catch up"
         );
     }
 
@@ -535,7 +536,10 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
     }
 
     fn group_readmitted(&mut self, group: GroupId) {
-        tracing::info!(partition = self.links.view.name_of(group), "replica readmitted");
+        tracing::info!(
+            partition = self.links.view.name_of(group),
+            "replica readmitted: it is back online, now that this broker has rebuilt its lost Raft state"
+        );
         self.links.view.set_repaired(group);
     }
 
@@ -544,7 +548,8 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
     }
 
     fn in_sync(&mut self, group: GroupId, term: Term, nodes: Vec<NodeId>) {
-        tracing::debug!(partition = self.links.view.name_of(group), %term, ?nodes, "replicas in sync");
+        tracing::debug!(partition = self.links.view.name_of(group), %term, in_sync = ?nodes,
+            "the in-sync replicas changed");
         self.links.view.set_in_sync(group, term, nodes);
         self.leaders_changed = true;
     }
@@ -562,14 +567,17 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
     ) {
         let partition = self.links.view.name_of(group);
         match reason {
-            Some(reason) => tracing::info!(partition, %from, %up_to, bytes, %reason, "deleted old records"),
+            Some(reason) => {
+                tracing::info!(partition, from_offset = %from, new_start_offset = %up_to, bytes, %reason,
+                    "deleted old records")
+            }
             None => tracing::info!(partition, bytes, "deleted old log entries that a snapshot has replaced"),
         }
     }
 
     fn group_deleted(&mut self, group: GroupId) {
         // The topic's name is gone by now. It was logged when the topic was deleted.
-        tracing::debug!(%group, "replica deleted with its topic");
+        tracing::debug!(raft_group = %group, "replica deleted with its topic");
         self.links.view.remove_group(group);
         self.links.view.counts.leaderless.lock().remove(&group);
         self.links.view.counts.set_behind(group, Vec::new());

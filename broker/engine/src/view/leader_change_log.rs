@@ -50,7 +50,7 @@ impl LeaderChangeLog {
 pub(crate) fn line(leaders: &BTreeMap<GroupId, NodeId>, names: &HashMap<GroupId, String>) -> String {
     let mut led: BTreeMap<NodeId, Vec<String>> = BTreeMap::new();
     for (group, leader) in leaders {
-        let name = names.get(group).cloned().unwrap_or_else(|| format!("group {group}"));
+        let name = names.get(group).cloned().unwrap_or_else(|| format!("Raft group {group}"));
         led.entry(*leader).or_default().push(name);
     }
     let mut text = String::new();
@@ -58,7 +58,7 @@ pub(crate) fn line(leaders: &BTreeMap<GroupId, NodeId>, names: &HashMap<GroupId,
         let separator = if text.is_empty() { "" } else { "; " };
         let more = places.len().saturating_sub(NAMED_PARTITIONS_MAX);
         places.truncate(NAMED_PARTITIONS_MAX);
-        let _ = write!(text, "{separator}node {node} leads {}", places.join(", "));
+        let _ = write!(text, "{separator}broker {node} leads {}", places.join(", "));
         if more > 0 {
             let _ = write!(text, " and {more} more");
         }
@@ -81,7 +81,10 @@ mod tests {
         assert_eq!(lines.due(at(900)), None);
         let due = lines.due(at(1010)).expect("a second after the first");
         let names = (1..=4).map(|group| (GroupId(group), format!("t/{group}"))).collect();
-        assert_eq!(line(&due, &names), "node 2 leads t/1, t/2, t/3 and 1 more; node 3 leads group 5");
+        assert_eq!(
+            line(&due, &names),
+            "broker 2 leads t/1, t/2, t/3 and 1 more; broker 3 leads Raft group 5"
+        );
         assert_eq!(lines.due(at(5000)), None);
     }
 }

@@ -152,7 +152,7 @@ fn a_group_has_the_name_of_its_partition() {
     let (view, _) = with_topic();
     assert_eq!(view.name_of(GROUP), "t/0");
     assert_eq!(view.name_of(GroupId::COORDINATOR), "the metadata log");
-    assert_eq!(view.name_of(GroupId(9)), "group 9");
+    assert_eq!(view.name_of(GroupId(9)), "Raft group 9");
 }
 
 #[test]

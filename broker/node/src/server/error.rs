@@ -19,22 +19,13 @@ pub enum ServeError {
     #[error(transparent)]
     Engine(#[from] EngineError),
     /// The gRPC listener's address cannot be bound.
-    #[error(
-        "cannot listen on {address}: {error}. Choose another --grpc address, or, if the port is in use, stop the \
-         process that uses it"
-    )]
+    #[error("cannot listen on {address}: {error}. {}", listen_advice(error, "--grpc"))]
     Listen { address: String, error: std::io::Error },
     /// A Kafka listener's address cannot be bound.
-    #[error(
-        "cannot listen for Kafka clients on {address}: {error}. Choose another --kafka address, or, if the port \
-         is in use, stop the process that uses it"
-    )]
+    #[error("cannot listen for Kafka clients on {address}: {error}. {}", listen_advice(error, "--kafka"))]
     ListenForKafka { address: String, error: std::io::Error },
     /// The HTTP listener's address cannot be bound.
-    #[error(
-        "cannot listen for HTTP on {address}: {error}. Choose another --http address, or, if the port is in use, \
-         stop the process that uses it"
-    )]
+    #[error("cannot listen for HTTP on {address}: {error}. {}", listen_advice(error, "--http"))]
     ListenForHttp { address: String, error: std::io::Error },
     /// A certificate or a key cannot be used.
     #[error(transparent)]
@@ -49,7 +40,7 @@ pub enum ServeError {
     #[error("failed to install signal handlers: {0}")]
     Signals(std::io::Error),
     /// This node's metadata replica cannot be read.
-    #[error("this node's copy of the cluster's metadata cannot be used: {reason}")]
+    #[error("this broker's copy of the cluster's metadata cannot be used: {reason}")]
     Metadata { reason: String },
     /// The data directory is a copy of another one. Starting with `--adopt-copy-token` and this token accepts it.
     #[error("{reason}. To do so, start with --adopt-copy-token {token}")]
@@ -63,8 +54,9 @@ pub enum ServeError {
     /// The data directory is from the first release, and a peer's address is not configured, so the broker cannot check
     /// whether that peer still runs the first release.
     #[error(
-        "Not started, and the data directory is unchanged: it is from the first release of Raftline, and --peer does not name node {node} of \
-         its cluster. To upgrade, stop all brokers, then start all of them with this version and their previous --peer options"
+        "Not started, and the data directory is unchanged: it is from the first release of Raftline, and \
+         --peer does not name broker {node} of its cluster. To upgrade, stop all brokers, then start all of \
+         them with this version and their previous --peer options"
     )]
     UnnamedOldPeer { node: NodeId },
     /// The cluster rejected this node.
@@ -80,4 +72,17 @@ pub enum ServeError {
     /// The gRPC server failed.
     #[error("the gRPC server failed: {0}")]
     Transport(#[from] tonic::transport::Error),
+}
+
+/// Returns the next step after the address that `option` sets could not be bound.
+fn listen_advice(error: &std::io::Error, option: &str) -> String {
+    match error.kind() {
+        std::io::ErrorKind::AddrInUse => {
+            format!("Choose another {option} address, or stop the process that uses the port")
+        }
+        std::io::ErrorKind::AddrNotAvailable => {
+            format!("Choose a {option} address that belongs to this machine")
+        }
+        _ => format!("Choose another {option} address"),
+    }
 }

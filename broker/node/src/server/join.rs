@@ -111,7 +111,7 @@ impl Registrant<'_> {
         loop {
             match read_metadata(self.announce(|_| true).await?, self.view).await {
                 Ok(()) => return Ok(()),
-                Err(error) => tracing::debug!(%error, "failed to fetch the metadata"),
+                Err(error) => tracing::debug!(%error, "failed to fetch the cluster's metadata while joining"),
             }
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
@@ -242,7 +242,11 @@ async fn fetch_members(config: &Config, identity: &Identity, peers: &Peers) -> R
             };
             // Log each reason only once.
             if told.insert(address, why.clone()).as_ref() != Some(&why) {
-                tracing::warn!(address, why, "cannot join through this broker yet: retrying");
+                tracing::warn!(
+                    address,
+                    cause = why,
+                    "cannot join through the broker at {address} yet: retrying"
+                );
             }
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
@@ -255,9 +259,9 @@ fn check_node_id_is_free(identity: &Identity, brokers: &[BrokerRecord]) -> Resul
     match brokers.iter().find(|broker| broker.node == node && broker.incarnation != disk) {
         None => Ok(()),
         Some(other) => Err(ServeError::Rejected(format!(
-            "the cluster already has a node {node}, at {} with data directory id {}: give this broker another \
-             --node-id. If that node's data directory is lost, run `raftline cluster replace {node}` against \
-             another broker, and start this broker again",
+            "the cluster already has a broker {node}, at {} with data directory id {}: give this broker \
+             another --node-id. If that broker's data directory is lost, run `raftline cluster replace \
+             {node}` against another broker, and start this broker again",
             other.grpc_address, other.incarnation
         ))),
     }

@@ -181,7 +181,7 @@ pub(super) fn write_address(path: &Path, bound: SocketAddr) -> Result<(), ServeE
     let written = std::fs::write(&aside, format!("{bound}\n")).and_then(|()| std::fs::rename(&aside, path));
     match written {
         Err(error) if error.kind() == std::io::ErrorKind::StorageFull => {
-            tracing::warn!(file = %path.display(), %bound, %error, "failed to write the listener's address \
+            tracing::warn!(file = %path.display(), address = %bound, %error, "failed to write the listener's address \
                 to a file, because the disk is full. The listener works, but scripts that read the file \
                 cannot find its address");
             Ok(())

@@ -22,7 +22,7 @@ pub(super) async fn refuse_old_peers(config: &Config) -> Result<(), ServeError> 
     for (node, address) in config.peers.clone().into_iter().filter(|(node, _)| *node != config.node) {
         let cluster = config.cluster_name.clone();
         probes.spawn(async move {
-            runs_first_release(&address, cluster).await.then(|| format!("node {node} at {address}"))
+            runs_first_release(&address, cluster).await.then(|| format!("broker {node} at {address}"))
         });
     }
     let mut old: Vec<String> = probes.join_all().await.into_iter().flatten().collect();

@@ -50,9 +50,8 @@ pub(super) async fn replace_states(
     let may_ask = !peers.states().is_empty() && identity.feature_level() >= RECOVERY_LEVEL;
     for (shard, generation) in (0..).zip(generations) {
         if let Some(file) = lost_file(disk, config, shard).filter(|_| may_ask) {
-            tracing::warn!(file = %file.display(), "a file with this broker's Raft state (terms, votes or \
-                 fsynced log positions) is missing or damaged: check the disk. Rebuilding the file with \
-                 the other brokers' help");
+            tracing::warn!(file = %file.display(), "a file with this broker's Raft state is missing or \
+                damaged. Rebuilding the file with the other brokers' help. Check the disk");
             // A torn tail does not matter here: no replica counts until it is known to hold all committed entries.
             open_journal(disk, data_dir, shard, identity.incarnation()).map_err(EngineError::from)?;
             let readmitted = if shard > 0 {
@@ -64,10 +63,9 @@ pub(super) async fn replace_states(
                 readmitted
             } else {
                 tracing::error!(
-                    "not readmitted to the cluster: this broker lost the file that records its votes in \
-                     Raft elections, and can rebuild it only with the other brokers' help, but the other \
-                     brokers do not form a majority. Start them; if they are permanently lost, see \
-                     `raftline cluster restore`"
+                    "not readmitted to the cluster: this broker cannot rebuild its lost Raft state, because \
+                     the other brokers do not form a majority. Start the brokers that are down. If they are \
+                     permanently lost, see `raftline cluster restore`"
                 );
                 break;
             };
@@ -170,7 +168,7 @@ fn log_progress(shard: u32, unknown: Option<&Unknown>) {
     match unknown {
         Some(Unknown::Terms(groups)) => tracing::warn!(
             shard,
-            replicas = groups.len(),
+            offline_replicas = groups.len(),
             "readmitted to the cluster: this broker rebuilt its lost Raft terms and votes, except for some \
              replicas, which stay offline until more of the other brokers respond. `raftline cluster health` lists \
              those replicas"

@@ -282,7 +282,7 @@ async fn transactional_produce_is_rejected() {
     let answer = connection.ask(9, &request.with_transactional_id(Some(TransactionalId(text("x"))))).await;
     let refused = only_produced(answer);
     assert_eq!((refused.error_code, refused.base_offset), (42, -1));
-    assert!(refused.error_message.is_some_and(|why| why.contains("transactions are not served")));
+    assert!(refused.error_message.is_some_and(|why| why.contains("transactions are not supported")));
     assert_eq!(end(&mut connection).await, 0);
     lone.stop().await;
 }

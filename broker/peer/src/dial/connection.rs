@@ -45,8 +45,8 @@ pub(super) async fn diagnose(connector: &PeerConnector, node: NodeId, address: &
         };
         let status = PeerClient::new(channel).coordinate(CoordinateRequest::default()).await.err()?;
         let error = if status.code() == Code::Unimplemented {
-            "the peer runs the first release of Raftline, which cannot be mixed with this version: stop all brokers, \
-             then start all of them with this version"
+            "the other broker runs the first release of Raftline, which cannot be mixed with this version: \
+             stop all brokers, then start all of them with this version"
                 .to_owned()
         } else {
             // The status's own `Display` would add the debug form of its cause.

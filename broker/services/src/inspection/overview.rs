@@ -114,10 +114,7 @@ impl Inspection {
                 "its disk is nearly full: the free space is at or near the reserve",
             ),
             (self.view.condition(self.identity.node()).slow, "its disk is slow"),
-            (
-                !self.view.closed().is_empty(),
-                "it has closed replicas, which are offline after a storage error",
-            ),
+            (!self.view.closed().is_empty(), "some of its replicas are offline after a storage error"),
             (self.view.is_clock_doubted(), "its clock is unreliable, so time-based retention is paused"),
             (
                 self.view.alarms().count > 0,

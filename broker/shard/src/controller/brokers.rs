@@ -140,8 +140,8 @@ pub(super) fn remove(
             after.iter().filter(|node| !alive.contains(node)).map(NodeId::to_string).collect();
         if down.len() * 2 >= after.len() {
             return refuse(format!(
-                "without this broker, too few of the brokers that vote on metadata changes would be up for a \
-                 majority: first start, remove or replace node {}",
+                "without this broker, too few of the brokers that vote on metadata changes would be up for \
+                 a majority: first start, remove or replace broker {}",
                 down.join(", ")
             ));
         }

@@ -37,7 +37,7 @@ pub(super) fn place(
     }
     if let Some(UnsafeRecovery { survivor: Some(node), .. }) = partition.recovery() {
         let why = format!(
-            "{name}/{index} is being recovered on node {node}: try again once that node is its leader"
+            "{name}/{index} is being recovered on broker {node}: try again once that broker is its leader"
         );
         return Err(ControllerError::InvalidAssignment { why });
     }
@@ -46,9 +46,9 @@ pub(super) fn place(
             Some(_) if is_paused(partition) => partition.replicas.clone(),
             Some(changes) if !changes.returning.is_empty() => {
                 let why = format!(
-                    "the reassignment of {name}/{index} cannot be cancelled: a replica is being rebuilt, or its \
-                     broker has yet to return, and cancelling would leave the partition with one copy fewer. To \
-                     replace the reassignment, move the partition to other brokers (raftline partition move \
+                    "the reassignment of {name}/{index} cannot be cancelled: a replica is being rebuilt or \
+                     waits for its broker to return, so cancelling would leave the partition with one copy \
+                     fewer. Instead, move the partition to other brokers (raftline partition move \
                      --replicas)"
                 );
                 return Err(ControllerError::InvalidAssignment { why });

@@ -234,9 +234,8 @@ pub fn why_irreplaceable(
         partition_names(image, |it| it.replicas.len() > 1 && it.replicas.contains(&node) && !is_led(it));
     (!unled.is_empty()).then(|| {
         format!(
-            "no other broker leads {unled}, so the other replicas may need this broker to elect a leader, or may \
-             lack records that it has acknowledged. Start the other replicas' brokers, or start this broker with \
-             its data directory. To continue without this broker, run `raftline partition recover` first"
+            "no other broker leads {unled}, so this broker's vote or records may still be needed. Start the \
+             brokers that are down. If that is not possible, run `raftline partition recover` first"
         )
     })
 }

@@ -39,8 +39,8 @@ pub(super) fn recover_partition(
         || !situation.alive.contains(&survivor)
     {
         return Err(refused(format!(
-            "node {survivor} does not answer, or has no records of {name}/{index}: choose another node to recover \
-             from"
+            "broker {survivor} does not answer, or has no records of {name}/{index}: choose another broker \
+             to recover from"
         )));
     }
     let (epoch, last) = before.recovery.map_or((0, Term::ZERO), |last| (last.epoch, last.term));
@@ -102,8 +102,8 @@ pub(super) fn check_lost(
             |image: &MetadataImage| image.brokers.get(node).is_some_and(|it| it.incarnation == *disk);
         if !has_it(situation.image) && !has_it(whole) {
             return Err(refused(format!(
-                "node {node} is not registered with data directory id {disk} in this cluster: check the brokers \
-                 and try again"
+                "broker {node} is not registered with data directory id {disk} in this cluster: check the \
+                 brokers and try again"
             )));
         }
     }
@@ -112,7 +112,7 @@ pub(super) fn check_lost(
         if answers == lost.contains(&(broker.node, broker.incarnation)) {
             let does = if answers { "answers" } else { "does not answer" };
             return Err(refused(format!(
-                "node {} {does} now, which has changed since the recovery was planned: check the brokers \
+                "broker {} {does} now, which has changed since the recovery was planned: check the brokers \
                  and try again",
                 broker.node
             )));

@@ -127,10 +127,10 @@ impl Group {
     /// Rejects entries that no correct leader would send, before Raft sees them.
     pub fn check_entries(&self, entries: &[EntryInfo], has_payload: bool) -> Result<(), ShardAlarm> {
         if !entries.is_empty() && !has_payload {
-            return Err(ShardAlarm::Unexpected("a peer sent entries without their payload"));
+            return Err(ShardAlarm::Unexpected("another broker sent entries without their payload"));
         }
         if entries.iter().any(|entry| entry.header.group != self.id) {
-            return Err(ShardAlarm::Unexpected("a peer sent a log entry of another Raft group"));
+            return Err(ShardAlarm::Unexpected("another broker sent a log entry of another Raft group"));
         }
         for pair in entries.windows(2) {
             let (expected, found) = (pair[0].header.next_offset(), pair[1].header.base_offset);

@@ -378,7 +378,10 @@ impl fmt::Display for ControllerError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NotLeader { leader: Some(leader) } => {
-                write!(formatter, "the controller is node {leader}, not this one: send the request there")
+                write!(
+                    formatter,
+                    "the controller is broker {leader}, not this broker: send the request there"
+                )
             }
             Self::NotLeader { leader: None } => formatter.write_str(
                 "the cluster has no controller at the moment (no majority of its brokers is up, or an \
@@ -388,9 +391,10 @@ impl fmt::Display for ControllerError {
                 "the controller did not answer; whether the change was made is unknown: check, then try \
                  again",
             ),
-            Self::Busy => {
-                formatter.write_str("the broker is overloaded; nothing was done: try again in a moment")
-            }
+            Self::Busy => formatter.write_str(
+                "nothing was done, because the broker is busy or another change is \
+                    still in progress: try again in a moment",
+            ),
             Self::TopicExists { name } => write!(formatter, "topic `{}` already exists", DisplayName(name)),
             Self::UnknownTopic { name } => write!(
                 formatter,
@@ -446,14 +450,14 @@ impl fmt::Display for ControllerError {
             }
             Self::IncarnationMismatch { node, known, found } => write!(
                 formatter,
-                "node {node} is registered with data directory id {known}, but started with id {found}: its data \
-                 directory was emptied or swapped. Put the right one back; if that is lost, run `raftline cluster \
-                 replace {node}` and start the node again"
+                "the data directory of broker {node} was emptied or swapped (its id is {found} instead of \
+                 {known}). Put the right one back. If that is lost, run `raftline cluster replace {node}` \
+                 and start the broker again"
             ),
             Self::DiskRemoved { node, incarnation } => write!(
                 formatter,
-                "node {node} was removed from the cluster together with its data directory (id {incarnation}): \
-                 start it with an empty data directory to join again"
+                "broker {node} was removed from the cluster together with its data directory (id \
+                 {incarnation}): start it with an empty data directory to join again"
             ),
             Self::UnknownBroker { node } => {
                 write!(formatter, "there is no broker {node}: `raftline cluster nodes` lists them")

@@ -131,7 +131,7 @@ fn metadata_recovery_rejects_unknown_disks_even_after_a_power_loss() {
         lost: [N2, N3].map(|node| (node, Incarnation(disk(node)))).to_vec(),
     };
     let refused = world.command_on(N1, without(|_| 77)).expect_err("those were other disks");
-    assert!(refused.to_string().contains("node 2 is not registered with data directory"), "{refused}");
+    assert!(refused.to_string().contains("broker 2 is not registered with data directory"), "{refused}");
     assert_eq!(world.command_on(N1, without(|node| node.0.into())), Err(ControllerError::Busy), "accepted");
 }
 
@@ -267,7 +267,7 @@ fn a_partition_without_any_copy_restarts_empty_only_on_request() {
         term,
         assignment_epoch: 1,
     };
-    world.command(on_the_first(Term(1))).expect_err("node 1 has no replica in that term");
+    world.command(on_the_first(Term(1))).expect_err("broker 1 has no replica in that term");
     world.command(on_the_first(Term::ZERO)).expect("accepted");
     world.run_for(Duration::from_secs(1));
     let sent = world.send(N1, group, "new");

@@ -76,7 +76,10 @@ fn metadata_voters_count_once_the_change_is_committed() {
 fn one_voter_among_three_brokers_is_a_warning() {
     let broker = |node| BrokerInfo::default().node(node).voter(node == 3);
     let health = of(|sight, _| sight.metadata.brokers = (1..=3).map(broker).collect());
-    assert!(health.problems.is_empty() && health.warnings[0].contains("only node 3 can vote"), "{health:?}");
+    assert!(
+        health.problems.is_empty() && health.warnings[0].contains("only broker 3 can vote"),
+        "{health:?}"
+    );
     assert_eq!(of(|sight, _| sight.metadata.brokers = (2..=3).map(broker).collect()), Health::default());
 }
 
@@ -91,13 +94,17 @@ fn every_kind_of_problem_is_reported() {
             partition.leader_node = None;
         }
     };
-    check(leaderless, "t/0, t/1, t/2 have no leader: a majority of nodes 1,2,3");
+    check(leaderless, "t/0, t/1, t/2 have no leader: a majority of brokers 1,2,3");
     check(|_, status| status.disk_free_bytes = 99, "it rejects produce requests");
     check(|_, status| status.disk_free_bytes = 149, "it will reject produce requests");
-    check(|_, status| status.replicas[0].failure = "bad sector".into(), "closed t/0: bad sector");
-    check(|_, status| status.replicas[1].role = "joining".into(), "node 1 cannot vote in t/1 until");
+    check(|_, status| status.replicas[0].failure = "bad sector".into(), "replica of t/0 offline: bad sector");
+    check(|_, status| status.replicas[1].role = "joining".into(), "broker 1 cannot vote in t/1 until");
     let untold = |role: &str| ReplicaStatus::default().group(2).role(role.into());
-    check(|_, status| status.replicas[1] = untold("opening"), "node 1 has not opened group 2 yet");
+    check(
+        |_, status| status.replicas[1] = untold("opening"),
+        "broker 1 has not loaded its replica of Raft \
+        group 2 yet",
+    );
     check(|_, status| status.descriptors_open = 91, "91 of 100 file descriptors");
     let slow = Some(Condition::default().disk_slow(true));
     check(|_, status| (status.slow_sync_ms, status.condition) = (3200, slow), "took 3 s");
@@ -122,7 +129,7 @@ fn every_kind_of_problem_is_reported() {
         "4 alarms since it started, most recently in t/1: Odd",
     );
     let peer = PeerStatus::default().node(2).address("b:9".into());
-    check(|_, status| status.peers = vec![peer.clone()], "cannot reach node 2 at b:9");
+    check(|_, status| status.peers = vec![peer.clone()], "cannot reach broker 2 at b:9");
     // A broker that nobody can reach yields one line, as long as no replica is out of sync.
     let down = AdminError::NodeSilent { node: 2, reason: "refused".into() };
     check(
@@ -130,13 +137,13 @@ fn every_kind_of_problem_is_reported() {
             sight.nodes.insert(2, Err(down));
             status.peers = vec![peer];
         },
-        "node 2 does not answer",
+        "broker 2 does not answer",
     );
 }
 
 #[test]
 fn lag_is_measured_from_each_replicas_own_status() {
-    check(|_, status| status.replicas[1].last_index = 3999, "node 1 is 1001 entries behind in t/1");
+    check(|_, status| status.replicas[1].last_index = 3999, "broker 1 is 1001 entries behind in t/1");
     assert_eq!(of(|_, status| status.replicas[1].last_index = 4000).problems, Vec::<String>::new());
     // A small but lasting lag: the leader no longer counts the replica as in sync.
     check(
@@ -145,13 +152,13 @@ fn lag_is_measured_from_each_replicas_own_status() {
                 partition.in_sync = vec![2, 3];
             }
         },
-        "node 1 is not in sync in t/0, t/1, t/2",
+        "broker 1 is not in sync in t/0, t/1, t/2",
     );
     let closed = of(|sight, status| {
         sight.metadata.topics[0].partitions[0].in_sync = vec![2, 3];
         status.replicas[0].failure = "bad sector".into();
     });
-    assert_eq!(closed.problems, ["node 1 has closed t/0: bad sector"], "said once");
+    assert_eq!(closed.problems, ["broker 1 took its replica of t/0 offline: bad sector"], "said once");
 }
 
 #[test]
@@ -164,7 +171,7 @@ fn leaders_on_one_node_are_a_warning() {
     }
     let health = Health::of(&sight);
     assert_eq!(health.problems, Vec::<String>::new());
-    assert!(health.warnings.len() == 1 && health.warnings[0].contains("node 1 leads all 3"), "{health:?}");
+    assert!(health.warnings.len() == 1 && health.warnings[0].contains("broker 1 leads all 3"), "{health:?}");
 }
 
 #[test]
@@ -177,5 +184,5 @@ fn brokers_without_a_kafka_listener_are_named_if_others_have_one() {
         Health::of(&cluster).warnings.into_iter().find(|warning| warning.contains("--kafka"))
     };
     assert_eq!((warning(&[]), warning(&[1, 2, 3])), (None, None));
-    assert!(warning(&[1, 2]).is_some_and(|warning| warning.contains("no Kafka listener on node 3,")));
+    assert!(warning(&[1, 2]).is_some_and(|warning| warning.contains("no Kafka listener on broker 3,")));
 }

@@ -77,6 +77,16 @@ macro_rules! codes {
                 }
             }
 
+            /// Returns the variant's name, which is Kafka's name for the error in camel case.
+            const fn variant_name(&self) -> &'static str {
+                match self {
+                    $(Self::$plain => stringify!($plain),)+
+                    Self::InvalidRequest(_) => "InvalidRequest",
+                    Self::MemberIdRequired { .. } => "MemberIdRequired",
+                    Self::InvalidRegularExpression { .. } => "InvalidRegularExpression",
+                }
+            }
+
             /// Rebuilds an error from its code and its [`detail`](Self::detail). Returns `None` for an unknown code.
             #[must_use]
             pub fn of_code(code: i16, detail: String) -> Option<Self> {
@@ -195,7 +205,12 @@ impl GroupError {
 
 impl fmt::Display for GroupError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{} (error {})", self.message(), self.code())
+        write!(formatter, "{} (", self.message())?;
+        for (at, letter) in self.variant_name().char_indices() {
+            let separator = if at > 0 && letter.is_ascii_uppercase() { "_" } else { "" };
+            write!(formatter, "{separator}{}", letter.to_ascii_uppercase())?;
+        }
+        formatter.write_str(")")
     }
 }
 
@@ -205,6 +220,12 @@ impl core::error::Error for GroupError {}
 mod tests {
     use super::*;
     use alloc::borrow::ToOwned;
+
+    #[test]
+    fn an_error_is_displayed_with_its_kafka_name() {
+        let text = alloc::format!("{}", GroupError::NonEmptyGroup);
+        assert_eq!(text, "the group has members (NON_EMPTY_GROUP)");
+    }
 
     #[test]
     fn errors_round_trip_through_code_and_detail() {

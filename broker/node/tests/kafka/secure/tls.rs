@@ -111,7 +111,7 @@ async fn peer_identity_comes_only_from_its_certificate() {
     let secured = SecuredBroker::start("--grpc=optional+sasl+tls://# --tls-client-ca=@/other/ca.pem").await;
     let address = &secured.broker.address;
     for (own, expected) in [
-        ("node-2", "node 1 refuses node 3: its certificate belongs to node 2"),
+        ("node-2", "broker 1 refuses connections from broker 3: its certificate belongs to broker 2"),
         ("node-3", "ProtocolVersion"),
         ("Ann", "reason: Certificate"),
         ("", "reason: Certificate"),
@@ -138,8 +138,8 @@ async fn peer_identity_comes_only_from_its_certificate() {
         assert!(said.contains(expected), "`{own}` by {protocol}: {said}");
     }
     for (peer, tls, expected) in [
-        (2, "required", "belongs to node 1, not to node 2"),
-        (1, "plaintext", "node 1 refuses node 3: the connecting broker presented no certificate"),
+        (2, "required", "belongs to broker 1, not to broker 2"),
+        (1, "plaintext", "broker 1 refuses connections from broker 3: it presented no certificate"),
     ] {
         let own = raftline_broker::free_addresses::free_addresses(1).unwrap().remove(0);
         let flags = format!(
