@@ -1,0 +1,171 @@
+"""Shared parts of the etcd checks: brokers with an etcd listener, real etcd members, and the Go programs."""
+
+import atexit
+import contextlib
+import os
+import pathlib
+import queue
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+import threading
+
+from harness import BROKERS, TARGET, Cluster, checked, one_at_a_time, wait_for
+from programs import go
+from secured import Secured
+
+# The default of --etcd-table.
+TABLE = "etcd"
+SOURCES = pathlib.Path(__file__).with_name("etcd_go")
+BUILD = TARGET.resolve() / "etcd-go"
+PROGRAMS = BUILD / "bin"
+UPSTREAM = {"etcd": "go.etcd.io/etcd/server/v3", "etcdctl": "go.etcd.io/etcd/etcdctl/v3"}
+
+
+def build(*names):
+    """Builds etcdctl and the named programs into PROGRAMS. A name is `etcd` or a package of etcd_go, which is linted first."""
+    with one_at_a_time("etcd-go"):
+        PROGRAMS.mkdir(parents=True, exist_ok=True)
+        command = go(BUILD)
+        # Go completes go.mod and writes go.sum, so it works on a copy.
+        copy = BUILD / "src"
+        shutil.rmtree(copy, ignore_errors=True)
+        shutil.copytree(SOURCES, copy)
+        settings = {"GOFLAGS": "-mod=mod -buildvcs=false", "GOWORK": "off", "CGO_ENABLED": "0", "GOTOOLCHAIN": "auto"}
+        options = {"cwd": copy, "env": os.environ | settings}
+        root = checked("find gofmt", [command, "env", "GOROOT"], **options).strip()
+        if unformatted := checked("run gofmt", [f"{root}/bin/gofmt", "-d", "."], **options):
+            sys.exit(f"The Go sources are not formatted:\n{unformatted}")
+        for name in ("etcdctl", *names):
+            package = UPSTREAM.get(name, f"./{name}")
+            checked(f"build {name}", [command, "build", "-o", PROGRAMS / name, package], **options)
+            if name not in UPSTREAM:
+                checked(f"vet {name}", [command, "vet", "./common", package], **options)
+
+
+class Endpoints:
+    """The client side of a cluster whose servers listen for etcd clients on the ports in `etcd`."""
+
+    etcd = ()
+
+    @property
+    def endpoints(self):
+        return [f"127.0.0.1:{port}" for port in self.etcd]
+
+    def etcdctl_command(self, *arguments, server=None):
+        """Returns a command line for all endpoints, or for the one of `server`, counted from 1."""
+        endpoints = ",".join(self.endpoints) if server is None else self.endpoints[server - 1]
+        return [PROGRAMS / "etcdctl", f"--endpoints={endpoints}", *map(str, arguments)]
+
+    def etcdctl(self, *arguments, server=None, stdin=""):
+        command = self.etcdctl_command(*arguments, server=server)
+        return subprocess.run(command, input=stdin, capture_output=True, text=True, timeout=60, check=False)
+
+    def wait_until_serving(self):
+        """Waits until each server answers a linearizable read. The first read creates Raftline's table."""
+        for server in self.processes:
+            wait_for(f"server {server} answers a read", lambda at=server: self.etcdctl("get", "key", server=at).returncode == 0, 60)
+
+
+class Brokers(Endpoints, Cluster):
+    """Three brokers that serve etcd's API in plain text."""
+
+    name = "Raftline"
+
+    def __init__(self, **flags):
+        super().__init__(**flags)
+        self.wait_until_serving()
+
+    def listeners(self, broker):
+        self.etcd = self.etcd or self._free_ports(self.size)
+        return [*super().listeners(broker), f"--etcd={self.endpoints[broker - 1]}"]
+
+
+class SecuredBrokers(Endpoints, Secured):
+    """Three brokers whose etcd listener requires TLS and a login."""
+
+    def listeners(self, broker):
+        self.etcd = self.etcd or self._free_ports(self.size)
+        return [*super().listeners(broker), f"--etcd=sasl+tls://127.0.0.1:{self.etcd[broker - 1]}"]
+
+    @property
+    def endpoints(self):
+        return [f"https://{endpoint}" for endpoint in super().endpoints]
+
+    def etcdctl_command(self, *arguments, server=None):
+        return super().etcdctl_command(f"--cacert={self.ca}", *arguments, server=server)
+
+
+class EtcdMembers(Endpoints, Cluster):
+    """A real etcd cluster. It inherits Cluster's port and process handling; the Kafka and CLI methods do not apply."""
+
+    name = "etcd"
+
+    def __init__(self, *flags, size=BROKERS):
+        # Cluster.__init__ is not called, because it would start brokers.
+        self.size, self.flags = size, flags
+        self.directory = pathlib.Path(tempfile.mkdtemp(prefix="raftline-etcd-"))
+        self.processes, self.twins, self.deaths, self.is_kept = {}, [], [], False
+        self.etcd = self._free_ports(size)
+        self.peer_urls = [f"http://127.0.0.1:{port}" for port in self._free_ports(size)]
+        atexit.register(self.close)
+        for signum in (signal.SIGTERM, signal.SIGHUP):
+            signal.signal(signum, lambda *_: sys.exit(1))
+        for member in range(1, size + 1):
+            self.start(member)
+        self.wait_until_serving()
+
+    def start(self, broker):
+        client_url, peer_url = f"http://{self.endpoints[broker - 1]}", self.peer_urls[broker - 1]
+        members = ",".join(f"member-{number}={url}" for number, url in enumerate(self.peer_urls, 1))
+        command = [
+            PROGRAMS / "etcd",
+            f"--name=member-{broker}",
+            f"--data-dir={self.data_dir(broker)}",
+            f"--listen-client-urls={client_url}",
+            f"--advertise-client-urls={client_url}",
+            f"--listen-peer-urls={peer_url}",
+            f"--initial-advertise-peer-urls={peer_url}",
+            f"--initial-cluster={members}",
+            *self.flags,
+        ]
+        with open(self.log(broker), "ab") as log:
+            self.processes[broker] = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+
+    def complaints(self):
+        return []
+
+
+class Dialogue(contextlib.AbstractContextManager):
+    """A running program that exchanges lines with the script. Leaving the `with` block kills the program."""
+
+    def __init__(self, command, **options):
+        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
+        self.process = subprocess.Popen([str(word) for word in command], **pipes, **options)
+        self.lines = queue.SimpleQueue()
+        threading.Thread(target=self._collect, daemon=True).start()
+
+    def _collect(self):
+        for line in self.process.stdout:
+            self.lines.put(line.rstrip("\n"))
+        self.lines.put(None)
+
+    def read(self, seconds=30):
+        """Returns the next line of output. Fails if the program exits or stays silent for `seconds`."""
+        name = pathlib.Path(self.process.args[0]).name
+        try:
+            line = self.lines.get(timeout=seconds)
+        except queue.Empty:
+            raise AssertionError(f"{name} printed nothing for {seconds} s") from None
+        assert line is not None, f"{name} exited with status {self.process.wait()}"
+        return line
+
+    def ask(self, line, seconds=90):
+        print(line, file=self.process.stdin, flush=True)
+        return self.read(seconds)
+
+    def __exit__(self, *_):
+        self.process.kill()
+        self.process.wait()
