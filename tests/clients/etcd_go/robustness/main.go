@@ -61,20 +61,23 @@ type run struct {
 func main() {
 	kinds := map[string]traffic.Traffic{"etcd": traffic.EtcdPutDeleteLease, "kubernetes": traffic.Kubernetes}
 	Require(len(os.Args) > 2 && kinds[os.Args[1]] != nil, "usage: robustness etcd|kubernetes ENDPOINT...")
+	// etcd's validation prints differences to standard output, where they would be mistaken for replies.
+	replies := os.Stdout
+	os.Stdout = os.Stderr
 	r := start(kinds[os.Args[1]], os.Args[2:])
 	for input := bufio.NewScanner(os.Stdin); input.Scan(); {
 		switch words := strings.Fields(input.Text()); words[0] {
 		case "leader":
-			fmt.Println(r.leader())
+			fmt.Fprintln(replies, r.leader())
 		case "advance":
-			fmt.Println(r.advance(Must(strconv.Atoi(words[1])), Must(strconv.ParseInt(words[2], 10, 64))))
+			fmt.Fprintln(replies, r.advance(Must(strconv.Atoi(words[1])), Must(strconv.ParseInt(words[2], 10, 64))))
 		case "finish":
-			fmt.Println(r.finish())
+			fmt.Fprintln(replies, r.finish())
 		case "topic":
-			fmt.Println(r.validate(requestsInTopic(words[1])))
+			fmt.Fprintln(replies, r.validate(requestsInTopic(words[1])))
 			return
 		case "wal":
-			fmt.Println(r.validate(Must(report.PersistedRequests(r.log, words[1:]))))
+			fmt.Fprintln(replies, r.validate(Must(report.PersistedRequests(r.log, words[1:]))))
 			return
 		default:
 			Require(false, "unknown command %q", words[0])
