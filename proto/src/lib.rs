@@ -1,7 +1,8 @@
 //! Raftline's shared data types: ids, units and all byte layouts, without any behaviour.
 //!
 //! Without features, this crate is `no_std`, reads no clock and does no I/O. The pure crates (`raft`, `broker/shard`)
-//! use it that way. The feature `std` adds compression, and `grpc` adds the generated services.
+//! use it that way. The feature `std` adds compression, `tables` adds the messages of tables, and `grpc` adds the
+//! generated services.
 //!
 //! In reading order: [`ids`], [`time`], [`limits`], [`cursor`], [`entry`], [`metadata`], [`access`], [`payload`],
 //! [`command`], [`producers`], [`batch`], `api`, `peer`.
@@ -31,6 +32,13 @@ pub const PROTOCOL_MISMATCH_PREFIX: &str = "a gRPC client came to Kafka's port";
 /// The gRPC header that carries the client id, for quotas and the audit log. Without it, the user agent is used.
 pub const CLIENT_ID_HEADER: &str = "raftline-client-id";
 
+/// The gRPC header that names the table of a call to etcd's API on the gRPC listener.
+pub const TABLE_HEADER: &str = "raftline-table";
+
+/// The binary gRPC trailer that explains an error of etcd's API. The status message cannot, because etcd's clients
+/// recognise errors by their exact text.
+pub const ERROR_DETAIL_HEADER: &str = "raftline-detail-bin";
+
 /// The client API, generated from `proto/api.proto`.
 #[cfg(feature = "grpc")]
 #[allow(clippy::pedantic, clippy::all)]
@@ -46,4 +54,39 @@ pub mod api {
 #[allow(clippy::pedantic, clippy::all)]
 pub mod peer {
     include!("../generated/raftline.peer.v1.rs");
+}
+
+/// Keys and events of etcd's API, generated from `proto/mvccpb.proto`.
+#[cfg(feature = "tables")]
+#[allow(clippy::pedantic, clippy::all)]
+pub mod mvccpb {
+    include!("../generated/mvccpb.rs");
+}
+
+/// The main services of etcd's API, generated from `proto/etcdserverpb.proto`.
+#[cfg(feature = "tables")]
+#[allow(clippy::pedantic, clippy::all)]
+pub mod etcdserverpb {
+    include!("../generated/etcdserverpb.rs");
+}
+
+/// The lock service of etcd's API, generated from `proto/v3lockpb.proto`.
+#[cfg(feature = "tables")]
+#[allow(clippy::pedantic, clippy::all)]
+pub mod v3lockpb {
+    include!("../generated/v3lockpb.rs");
+}
+
+/// The election service of etcd's API, generated from `proto/v3electionpb.proto`.
+#[cfg(feature = "tables")]
+#[allow(clippy::pedantic, clippy::all)]
+pub mod v3electionpb {
+    include!("../generated/v3electionpb.rs");
+}
+
+/// The requests and replies of a table's state machine, generated from `proto/table.proto`.
+#[cfg(feature = "tables")]
+#[allow(clippy::pedantic, clippy::all)]
+pub mod table {
+    include!("../generated/table.rs");
 }

@@ -15,5 +15,13 @@ pub fn generate(into: &Path) -> Result<(), Box<dyn Error>> {
     std::fs::write(into.join("raftline.api.v1.binpb"), api)?;
     let descriptors = protox::compile(["api.proto", "peer.proto"], [&sources])?;
     tonic_prost_build::configure().bytes(".").btree_map(".").out_dir(into).compile_fds(descriptors)?;
+    // The pure state machine uses these messages too, so their services depend on a feature.
+    let only_with_grpc = "#[cfg(feature = \"grpc\")]";
+    tonic_prost_build::configure()
+        .bytes(".")
+        .client_mod_attribute(".", only_with_grpc)
+        .server_mod_attribute(".", only_with_grpc)
+        .out_dir(into)
+        .compile_fds(protox::compile(["table.proto", "v3lockpb.proto", "v3electionpb.proto"], [&sources])?)?;
     Ok(())
 }
