@@ -60,7 +60,7 @@ pub const PREFERRED_CHECKS_PER_WAIT: u32 = 10;
 
 /// The highest feature level that this version supports. docs/upgrades.md lists the data formats that each level
 /// adds. A format is not written to disk or sent to a peer before the cluster reaches its level.
-pub const FEATURE_LEVEL_MAX: u32 = 10;
+pub const FEATURE_LEVEL_MAX: u32 = 11;
 
 /// The feature level that adds snapshots to the metadata log, and trims the log below them.
 pub const SNAPSHOT_LEVEL: u32 = 3;
@@ -91,6 +91,9 @@ pub const JOURNAL_LEVEL: u32 = 9;
 /// The feature level that adds users, ACLs (with address ranges) and quotas to the metadata, and lets brokers forward
 /// audit events.
 pub const ACCESS_LEVEL: u32 = 10;
+
+/// The feature level that adds tables. An older broker would let clients produce to a table's topic.
+pub const TABLES_LEVEL: u32 = 11;
 
 /// The maximum total number of credentials, ACLs and quotas in a cluster.
 pub const ACCESS_RECORDS_MAX: usize = 100_000;

@@ -6,10 +6,12 @@
 //! client can read all configs and write them back. Configs for Kafka's own file layout are stored and reported but
 //! have no effect, as their documentation says.
 //!
-//! This file has [`ConfigKey`], the validation and [`Settings`]; [`table`] lists all keys. A test compares that list
+//! This file has [`ConfigKey`], the validation and [`Settings`]; [`tables`] has the rules for topics that are key-value
+//! tables. [`table`] lists all keys. A test compares that list
 //! with `docs/topic-configs.md`.
 
 pub mod table;
+pub mod tables;
 
 use crate::limits::SCHEMAS_LEVEL;
 use crate::types::{ConfigFault, ControllerError, Durability, LogConfig};

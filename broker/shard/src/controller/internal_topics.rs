@@ -4,6 +4,7 @@
 
 use crate::limits::GROUP_PARTITIONS;
 use crate::topic_configs::table::{CLEANUP_POLICY, MAX_MESSAGE_BYTES};
+use crate::topic_configs::tables::is_table;
 use crate::types::{ConfigFault, ControllerError};
 use alloc::borrow::ToOwned;
 use alloc::collections::BTreeMap;
@@ -104,7 +105,9 @@ pub fn is_internal(name: &str) -> bool {
 /// Fails if the topic is internal and lacks a required config.
 pub fn check_created(name: &str, configs: &BTreeMap<String, String>) -> Result<(), ControllerError> {
     match InternalTopic::named(name) {
-        Some(topic) if topic.first_difference(configs).is_some() => Err(topic.refusal(topic.creation_error)),
+        Some(topic) if topic.first_difference(configs).is_some() || is_table(configs) => {
+            Err(topic.refusal(topic.creation_error))
+        }
         _ => Ok(()),
     }
 }

@@ -12,6 +12,7 @@ use super::{
 };
 use crate::image::MetadataImage;
 use crate::limits::{CLUSTER_PARTITIONS_MAX, PRODUCER_IDS_BLOCK};
+use crate::topic_configs::tables;
 use crate::topic_configs::{check_config, check_config_combination, check_config_level, check_config_name};
 use crate::types::{ControllerCommand, ControllerError, ControllerReply, Pinning};
 use alloc::borrow::ToOwned;
@@ -118,7 +119,7 @@ fn create_topic(
         Some(first) => (u32::try_from(assigned.len()).ok(), u32::try_from(first.replicas.len()).ok()),
         None => (partitions, replication),
     };
-    let count = partitions.unwrap_or(defaults.partitions);
+    let count = partitions.unwrap_or(if tables::is_table(configs) { 1 } else { defaults.partitions });
     if count == 0 || count > limits::PARTITIONS_MAX {
         return Err(ControllerError::InvalidPartitions { asked: count, min: 1, max: limits::PARTITIONS_MAX });
     }
@@ -128,8 +129,9 @@ fn create_topic(
         check_config(name, value)?;
         check_config_level(name, value, image.feature_level)?;
     }
-    check_config_combination(configs, replication)?;
-    internal_topics::check_created(name, configs)?;
+    let configs = tables::completed(configs, count, image.feature_level)?;
+    check_config_combination(&configs, replication)?;
+    internal_topics::check_created(name, &configs)?;
     let partitions = if assigned.is_empty() {
         place(image, |node| situation.fitness(node), count, replication)
     } else {
@@ -139,8 +141,7 @@ fn create_topic(
     if !internal_topics::is_internal(name) {
         check_capacity(situation, &partitions)?;
     }
-    let record =
-        MetadataRecord::TopicCreated { id, name: name.to_owned(), partitions, configs: configs.clone() };
+    let record = MetadataRecord::TopicCreated { id, name: name.to_owned(), partitions, configs };
     let pinned =
         leader_balance::pin(image, id, (0..).map(PartitionIndex).take(assignment.len()), Pinning::Pinned);
     Ok((
@@ -166,6 +167,7 @@ fn alter_topic(image: &MetadataImage, name: &str, changes: &BTreeMap<String, Opt
     }
     check_config_combination(&configs, topic.replication())?;
     internal_topics::check_altered(name, &configs)?;
+    tables::check_altered(&topic.configs, &configs)?;
     at_most("number of configs of one topic", configs.len(), limits::TOPIC_CONFIGS_MAX)?;
     if configs == topic.configs {
         return Ok((Vec::new(), ControllerReply::Done));
@@ -185,6 +187,7 @@ fn add_partitions(situation: Situation<'_>, name: &str, total: u32, assignment: 
         return Err(ControllerError::InvalidPartitions { asked: total, min, max });
     }
     internal_topics::check_partitions_added(name)?;
+    tables::check_partitions(&topic.configs, total)?;
     check_total(image, total - now)?;
     let replication = check_replication(image, name, u32::try_from(topic.replication()).unwrap_or(u32::MAX))?;
     let assigned = assign(image, assignment)?;

@@ -57,6 +57,7 @@ impl Group {
             Stage::Open(_) if self.barriers.len() >= PARKED_QUERIES_MAX => Err(FetchError::Busy),
             Stage::Open(_) => return self.wait(Reader::Client(request), turn),
         };
+        let outcome = outcome.map(|assurance| (assurance, self.tail.high_watermark()));
         turn.effects.push(Effect::Reply { request, reply: Reply::Assured(outcome) });
     }
 
@@ -113,10 +114,10 @@ impl Group {
     /// out.
     pub fn answer_reads<P>(&mut self, turn: &mut Turn<'_, P>) {
         let Stage::Open(raft) = &self.stage else { return };
-        let (group, applied) = (self.id, self.tail.applied());
+        let (group, applied, high_watermark) = (self.id, self.tail.applied(), self.tail.high_watermark());
         self.barriers.retain(|barrier| {
             let outcome = match barrier.is_passed(raft, applied) {
-                true => Ok(Assurance::ReadIndex),
+                true => Ok((Assurance::ReadIndex, high_watermark)),
                 false if turn.now.monotonic < barrier.deadline => return true,
                 false => Err(FetchError::NotLeader { leader: raft.leader(), term: raft.term() }),
             };

@@ -176,6 +176,24 @@ pub(super) const RAFTLINE_DURABILITY: ConfigKey = key(
      leader: the leader has fsynced the records. none: the leader has assigned their offsets.",
 );
 
+pub(super) const RAFTLINE_TABLE: ConfigKey = key(
+    "raftline.table",
+    Text,
+    Value("none"),
+    Words(&["none", "etcd"]),
+    "Set to etcd when a topic is created to make it a table: a key-value store that etcd's API serves. It \
+     cannot be changed later.",
+);
+
+pub(super) const RAFTLINE_TABLE_QUOTA_BYTES: ConfigKey = key(
+    "raftline.table.quota.bytes",
+    Long,
+    Value("1073741824"),
+    Integer { min: 1, max: i64::MAX },
+    "The size limit of a table's keys and values, with 100 bytes added for each key and lease. Above it, writes \
+     that grow the table are rejected. Other topics ignore it.",
+);
+
 /// The config that controls whether compressed batches are validated. It may be set at any feature level. That is safe
 /// because older brokers ignore stored configs that they do not know, and never validate compressed batches anyway.
 pub(super) const RAFTLINE_VALIDATE_COMPRESSED: ConfigKey = key(
@@ -223,7 +241,7 @@ pub(super) const SEGMENT_MS: ConfigKey = key(
 );
 
 /// All topic configs, sorted by name.
-pub const CONFIG_KEYS: [ConfigKey; 39] = [
+pub const CONFIG_KEYS: [ConfigKey; 41] = [
     CLEANUP_POLICY,
     key(
         "compression.gzip.level",
@@ -332,6 +350,8 @@ pub const CONFIG_KEYS: [ConfigKey; 39] = [
         "Accepted but has no effect: Raftline always preallocates disk space as a segment grows.",
     ),
     RAFTLINE_DURABILITY,
+    RAFTLINE_TABLE,
+    RAFTLINE_TABLE_QUOTA_BYTES,
     RAFTLINE_VALIDATE_COMPRESSED,
     only(
         "remote.log.copy.disable",

@@ -160,8 +160,8 @@ pub enum Reply {
     Fetched(Result<EmptyFetch, FetchError>),
     /// The reply to an [`Event::ListOffset`] for the log's start or end.
     Offset(Result<Offset, FetchError>),
-    /// The reply to [`Event::Barrier`].
-    Assured(Result<Assurance, FetchError>),
+    /// The reply to [`Event::Barrier`], with the replica's high watermark when the barrier was passed.
+    Assured(Result<(Assurance, Offset), FetchError>),
     /// The reply to [`Event::ControllerCommand`].
     Controller(Result<ControllerReply, ControllerError>),
     /// The reply to [`Event::DeleteRecords`], with the new start offset.

@@ -8,7 +8,7 @@ use raftline_shard::types::{Assurance, Event, FetchError, Reply};
 fn barrier(world: &mut World, node: NodeId, group: GroupId) -> Result<Assurance, FetchError> {
     let request = world.ask(node, |request| Event::Barrier { request, group, assurance: Assurance::Lease });
     let Reply::Assured(assured) = world.shard_answer(request) else { panic!("another kind of answer") };
-    assured
+    assured.map(|(assurance, _)| assurance)
 }
 
 #[test]
