@@ -1,4 +1,4 @@
-//! Measures a group coordinator's failover: it replays a log of offset commits with distinct keys, and then answers an
+//! Measures a group coordinator's restart: it replays a log of offset commits with distinct keys, and then answers an
 //! offset fetch. The baseline only iterates over the same batches.
 //!
 //! `cargo bench -p raftline-benches --bench groups`
@@ -9,10 +9,9 @@ use raftline_machines::consumer_groups::Groups;
 use raftline_machines::consumer_groups::limits::GroupsConfig;
 use raftline_machines::consumer_groups::record::{GroupRecord, OffsetValue};
 use raftline_machines::consumer_groups::types::{GroupRequest, GroupResponse, OffsetFetch, TopicPartition};
-use raftline_machines::machine::Freshness;
-use raftline_machines::runtime::{Action, LogState, Runtime};
+use raftline_machines::machine::{Machine, Output, State};
 use raftline_proto::batch::{BatchView, Builder, Codec};
-use raftline_proto::ids::{Offset, Term};
+use raftline_proto::ids::Term;
 use raftline_proto::time::{Monotonic, Now, Timestamp};
 use raftline_shard::types::RequestId;
 use std::collections::BTreeMap;
@@ -52,36 +51,23 @@ fn log(commits: u32) -> Vec<Bytes> {
 
 /// Replays `log` into a new group coordinator and fetches one committed offset. Returns that offset and the
 /// coordinator.
-fn load_coordinator(log: &[Bytes]) -> (i64, Runtime<Groups>) {
-    let mut actions = Vec::new();
-    let machine = Groups::new(GroupsConfig::default());
-    let mut runtime =
-        Runtime::new(machine, Term(2), GroupsConfig::default().runtime_config(), NOW, &mut actions);
-    runtime.topics_changed(NOW, BTreeMap::new(), &mut actions);
-    let state = LogState { leads_in: Some(Term(2)), is_committed: true, end: Offset(u64::MAX) };
-    runtime.state(NOW, state, &mut actions).expect("it leads");
+fn load_coordinator(log: &[Bytes]) -> (i64, Groups) {
+    let (mut machine, mut outputs) = (Groups::new(GroupsConfig::default()), Vec::new());
+    machine.topics_changed(NOW, BTreeMap::new(), &mut outputs);
     for batch in log {
-        let view = BatchView::open(batch).expect("a batch");
-        for record in view.records() {
-            let record = record.expect("a record");
-            runtime.record(record.key.unwrap_or_default(), record.value).expect("it is understood");
+        for record in BatchView::open(batch).expect("a batch").records() {
+            machine.load(&record.expect("a record")).expect("it is understood");
         }
     }
-    runtime.read(NOW, None, &mut actions);
-    actions.clear();
+    machine.lead(NOW, Term(2), &mut outputs);
+    outputs.clear();
     let partition = TopicPartition { topic: "topic-3".to_owned(), partition: 7 };
     let group = "application-0".to_owned();
     let fetch = OffsetFetch { group, member_id: None, member_epoch: -1, partitions: Some(vec![partition]) };
-    runtime.handle_request(
-        NOW,
-        RequestId(1),
-        GroupRequest::OffsetFetch(fetch),
-        Freshness::Local,
-        &mut actions,
-    );
-    match actions.first() {
-        Some(Action::Respond { answer: Ok(GroupResponse::Offsets(offsets)), .. }) => {
-            (offsets[0].offset, runtime)
+    machine.handle(NOW, RequestId(1), GroupRequest::OffsetFetch(fetch), &mut outputs);
+    match outputs.first() {
+        Some(Output::Respond { answer: Ok(GroupResponse::Offsets(offsets)), .. }) => {
+            (offsets[0].offset, machine)
         }
         other => panic!("{other:?}"),
     }

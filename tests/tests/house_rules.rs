@@ -83,14 +83,22 @@ const MODULE_LAYERS: [ModuleLayers; 2] = [
     },
     ModuleLayers {
         sources: "broker/machines/src",
-        layers: &[("machine", &[]), ("runtime", &["machine"]), ("consumer_groups", &["machine"])],
+        layers: &[
+            ("machine", &[]),
+            ("runtime", &["machine"]),
+            ("consumer_groups", &["machine"]),
+            ("tables", &["machine"]),
+        ],
         shared: &["limits"],
     },
 ];
 
 /// Pure crates, with the only outside dependencies that they may have. Neither they nor these use the standard library.
-const PURE: [(&str, &[&str]); 3] =
-    [("raft", &[]), ("broker/shard", &["rpds"]), ("broker/machines", &["regex-automata", "regex-syntax"])];
+const PURE: [(&str, &[&str]); 3] = [
+    ("raft", &[]),
+    ("broker/shard", &["rpds"]),
+    ("broker/machines", &["bytes", "regex-automata", "regex-syntax"]),
+];
 
 /// The only files that may hold unsafe code.
 const UNSAFE_FILES: [&str; 2] = ["storage/src/map.rs", "broker/common/src/allocator.rs"];

@@ -67,8 +67,8 @@ pub const SHIPPED_SEGMENTS_MAX: usize = 100_000;
 /// The maximum number of received segment file chunks, each of up to 256 KiB, that wait to be written by one shard.
 pub const CHUNKS_WAITING_MAX: usize = 256;
 
-/// The timeout for a consumer group coordinator's append to its log. If it expires, that coordinator restarts.
-pub const GROUP_APPEND_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
+/// How long a shard keeps a state machine's append waiting. The machine's runtime has a much shorter timeout of its own.
+pub const MACHINE_APPEND_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
-/// The number of bytes that a group coordinator reads from its log at once while it loads its state.
-pub const GROUP_LOAD_BYTES: u64 = 4 << 20;
+/// The number of bytes that a state machine reads from its log at once.
+pub const MACHINE_READ_BYTES: u64 = 1 << 20;

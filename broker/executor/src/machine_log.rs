@@ -1,75 +1,68 @@
-//! Connects a state machine, such as the group coordinator, to the shard that holds its log. The state machine's
-//! requests become shard events, and the shard's replies become calls to the machine's runtime.
+//! Connects a state machine to the shard that holds its log. The state machine's requests become shard events, and the
+//! shard's replies become calls to the machine's runtime.
 
 use crate::limits;
 use crate::payload::{FetchedBatches, OutReply, Payload};
-use raftline_machines::machine::{KeyValue, Machine, TopicSummary};
-use raftline_machines::runtime::{Actions, Halt, LoadedPart, LogRequest, LogState, Runtime};
-use raftline_proto::batch::{self, BatchError, BatchView, Builder, Codec};
-use raftline_proto::ids::{GroupId, Term};
+use raftline_machines::limits::FOLLOW_WAIT;
+use raftline_machines::machine::{EncodedRecord, Machine, TopicSummary};
+use raftline_machines::runtime::{Actions, LoadedPart, LogReply, LogRequest, LogState, Runtime, Ticket};
+use raftline_proto::batch::{self, BatchError, BatchView, Builder, Codec, Header};
+use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::limits::BATCH_BYTES_MAX;
-use raftline_proto::time::{Monotonic, Now, Timestamp};
+use raftline_proto::metadata::PartitionRecord;
+use raftline_proto::time::{Now, Timestamp};
 use raftline_raft::types::Role;
 use raftline_shard::image::Topics;
 use raftline_shard::types::{
-    Durability, Event, FetchRequest, OffsetQuery, ProduceError, ProduceRequest, ReplicaDescription, Reply,
-    RequestId, ServedBy, SnapshotWrite,
+    Assurance, Durability, Event, FetchRequest, OffsetQuery, ProduceError, ProduceRequest,
+    ReplicaDescription, Reply, RequestId, ServedBy, SnapshotWrite,
 };
 use std::collections::BTreeMap;
 
 /// A function that builds an event once its request id is known.
 pub type EventBuilder = Box<dyn FnOnce(RequestId) -> Event<Payload> + Send>;
 
-/// Converts a state machine's request for a log operation into a shard event for `group`, which this broker leads in
-/// `term`.
+/// Returns whether `node` stores a partition's records, and so runs its state machine even as a follower.
+#[must_use]
+pub fn stores_records(partition: &PartitionRecord, node: NodeId) -> bool {
+    partition.replicas.contains(&node) && !partition.witnesses().contains(&node)
+}
+
+/// Converts a state machine's request for a log operation into a shard event for `group`.
 ///
 /// # Errors
-/// Fails if the records do not fit into a valid batch. Pass the error to [`Runtime::appended`].
-pub fn event(
-    question: LogRequest,
-    (group, term): (GroupId, Term),
-    now: Now,
-) -> Result<EventBuilder, ProduceError> {
+/// Fails if the records do not fit into a valid batch. Pass the error to the runtime as [`LogReply::Appended`].
+pub fn event(question: LogRequest, group: GroupId, now: Now) -> Result<EventBuilder, ProduceError> {
+    let deadline = now.monotonic + limits::MACHINE_APPEND_TIMEOUT;
     Ok(match question {
         LogRequest::State => Box::new(move |request| Event::Describe { request, group }),
-        LogRequest::Confirm => {
+        LogRequest::Confirm(term) => {
             Box::new(move |request| Event::ListOffset { request, group, query: OffsetQuery::LatestIn(term) })
         }
-        LogRequest::Read { from } => {
-            let (bytes_min, bytes_max) = (0, limits::GROUP_LOAD_BYTES);
-            let deadline = Monotonic::ZERO;
-            Box::new(move |request| {
-                Event::Fetch(FetchRequest {
-                    request,
-                    group,
-                    from,
-                    bytes_min,
-                    bytes_max,
-                    deadline,
-                    served_by: ServedBy::Leader,
-                    known_term: None,
-                })
-            })
+        // Without leader leases, which are a broker option, this falls back to ReadIndex.
+        LogRequest::Barrier => {
+            Box::new(move |request| Event::Barrier { request, group, assurance: Assurance::Lease })
         }
+        LogRequest::Read { from, term } => Box::new(move |request| {
+            Event::Fetch(FetchRequest {
+                request,
+                group,
+                from,
+                bytes_min: 1,
+                bytes_max: limits::MACHINE_READ_BYTES,
+                deadline: now.monotonic + FOLLOW_WAIT,
+                served_by: ServedBy::AnyReplica,
+                known_term: Some(term),
+            })
+        }),
         LogRequest::Snapshot { part } => {
             Box::new(move |request| Event::ReadSnapshot { request, group, part })
         }
-        LogRequest::WriteSnapshot { part, is_last, state } => {
-            let (in_term, state) = (term, state.into());
-            let deadline = now.monotonic + limits::GROUP_APPEND_TIMEOUT;
-            Box::new(move |request| {
-                Event::WriteSnapshot(SnapshotWrite {
-                    request,
-                    group,
-                    in_term,
-                    part,
-                    is_last,
-                    state,
-                    deadline,
-                })
-            })
-        }
-        LogRequest::Append { records } => {
+        LogRequest::WriteSnapshot { term: in_term, part, is_last, state } => Box::new(move |request| {
+            let state = state.into();
+            Event::WriteSnapshot(SnapshotWrite { request, group, in_term, part, is_last, state, deadline })
+        }),
+        LogRequest::Append { term, records } => {
             let too_large = |error| {
                 let found = if let BatchError::TooLarge { found, .. } = error { found } else { u64::MAX };
                 let batch_bytes = u32::try_from(found).unwrap_or(u32::MAX);
@@ -78,7 +71,6 @@ pub fn event(
             let bytes = batch_of(&records, now.wall).map_err(too_large)?;
             let batch = batch::validate(&bytes).map_err(too_large)?;
             let (in_term, durability) = (Some(term), Durability::Quorum);
-            let deadline = now.monotonic + limits::GROUP_APPEND_TIMEOUT;
             Box::new(move |request| {
                 let produce = ProduceRequest { request, group, in_term, batch, durability, deadline };
                 Event::Produce { produce, payload: Payload::Batch(bytes) }
@@ -87,71 +79,67 @@ pub fn event(
     })
 }
 
-fn batch_of(records: &[KeyValue], now: Timestamp) -> Result<bytes::Bytes, BatchError> {
-    let mut builder = Builder::new(Codec::None);
-    for (key, value) in records {
-        builder.push(now, Some(key), value.as_deref(), &[])?;
+fn batch_of(records: &[EncodedRecord], now: Timestamp) -> Result<bytes::Bytes, BatchError> {
+    let (mut builder, mut borrowed) = (Builder::new(Codec::None), Vec::new());
+    for EncodedRecord { key, value, headers } in records {
+        borrowed.clear();
+        borrowed
+            .extend(headers.iter().map(|(name, value)| Header { name: name.as_bytes(), value: Some(value) }));
+        builder.push(now, Some(key), value.as_deref(), &borrowed)?;
     }
     Ok(builder.build())
 }
 
 /// Passes the shard's reply for a log operation to the state machine's runtime.
-///
-/// # Errors
-/// Fails if the runtime cannot continue.
 pub fn answered<M: Machine>(
     runtime: &mut Runtime<M>,
     now: Now,
-    reply: OutReply,
+    (ticket, reply): (Ticket, OutReply),
     actions: &mut Actions<M>,
-) -> Result<(), Halt> {
+) {
+    let mut pass = |reply: LogReply<'_>| runtime.answered(now, ticket, reply, actions);
     match reply {
-        OutReply::Described { description, .. } => runtime.state(now, state_of(&description), actions),
-        OutReply::Fetched(found) => read(runtime, now, &found, actions),
+        OutReply::Described { description, .. } if description.failure.is_none() => {
+            pass(LogReply::State(state_of(&description)));
+        }
+        OutReply::Fetched(found) => {
+            if let Err(error) = with_records(&found, &mut pass) {
+                pass(LogReply::Unreadable(error.to_string()));
+            }
+        }
         OutReply::Snapshot { state, offset, is_last } => {
-            runtime.restored(Some(LoadedPart { state: &state, offset, is_last }), actions)
+            pass(LogReply::Snapshot(Some(LoadedPart { state: &state, offset, is_last })));
         }
-        OutReply::Shard(Reply::NoSnapshot) => runtime.restored(None, actions),
-        OutReply::Shard(Reply::Fetched(Ok(_))) => {
-            runtime.read(now, None, actions);
-            Ok(())
+        OutReply::Shard(Reply::NoSnapshot) => pass(LogReply::Snapshot(None)),
+        OutReply::Shard(Reply::Produced(outcome)) => {
+            pass(LogReply::Appended(outcome.map(|produced| produced.base_offset)));
         }
-        OutReply::Shard(Reply::Fetched(Err(error))) => runtime.read_failed(error, actions),
-        OutReply::Shard(Reply::Produced(outcome)) => runtime.appended(now, outcome.map(drop), actions),
-        OutReply::Shard(Reply::Offset(outcome)) => {
-            runtime.confirmed(now, &outcome.map(drop), actions);
-            Ok(())
+        OutReply::Shard(Reply::Offset(Ok(end)) | Reply::Assured(Ok((_, end)))) => {
+            pass(LogReply::Confirmed(end))
         }
-        // The local replica is closed or deleted.
-        OutReply::Shard(_) | OutReply::EndOfTerm { .. } | OutReply::FoundOffset { .. } => Err(Halt::Deposed),
+        OutReply::Shard(_)
+        | OutReply::Described { .. }
+        | OutReply::EndOfTerm { .. }
+        | OutReply::FoundOffset { .. } => pass(LogReply::Failed),
     }
 }
 
 fn state_of(description: &ReplicaDescription) -> LogState {
     LogState {
-        leads_in: (description.role == Role::Leader).then_some(description.term),
+        term: description.term,
+        is_leader: description.role == Role::Leader,
         is_committed: description.commit >= description.last.index,
+        start: description.start_offset,
         end: description.high_watermark,
     }
 }
 
-fn read<M: Machine>(
-    runtime: &mut Runtime<M>,
-    now: Now,
-    found: &FetchedBatches,
-    actions: &mut Actions<M>,
-) -> Result<(), Halt> {
-    let mut next = None;
-    for batch in &found.batches {
-        let view = BatchView::open(batch).map_err(|error| Halt::Log(error.to_string()))?;
-        for record in view.records() {
-            let record = record.map_err(|error| Halt::Log(error.to_string()))?;
-            runtime.record(record.key.unwrap_or_default(), record.value)?;
-        }
-        // Use the batch header, because compaction may have removed all of its records.
-        next = Some(view.header().next_offset());
-    }
-    runtime.read(now, next, actions);
+/// Parses the fetched batches, and lends their records to `pass`.
+fn with_records(found: &FetchedBatches, pass: impl FnOnce(LogReply<'_>)) -> Result<(), BatchError> {
+    let views = found.batches.iter().map(BatchView::open).collect::<Result<Vec<_>, _>>()?;
+    let records = views.iter().flat_map(BatchView::records).collect::<Result<Vec<_>, _>>()?;
+    let next = views.last().map(|view| view.header().next_offset());
+    pass(LogReply::Records { records: &records, next, high_watermark: found.high_watermark });
     Ok(())
 }
 

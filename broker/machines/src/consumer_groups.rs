@@ -78,7 +78,9 @@ pub use names::coordinator_partition;
 pub use snapshot::Cursor;
 pub use subscription::assignment_of;
 
-use crate::machine::{Expiry, KeyValue, Machine, StatePart, TopicSummary};
+use crate::machine::{
+    Abort, EncodedRecord, Expiry, Integrity, KeyValue, Machine, State, StatePart, TopicSummary,
+};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -86,6 +88,8 @@ use consumer::{Topics, TopicsChange};
 use leader::{LeaderContext, LeaderState};
 use limits::GroupsConfig;
 use pending_log::{CallContext, CommitAction};
+use raftline_proto::batch::Record;
+use raftline_proto::ids::Term;
 use raftline_proto::time::{Monotonic, Now};
 use raftline_shard::types::RequestId;
 use record::GroupRecord;
@@ -104,13 +108,17 @@ pub struct Groups {
     lead: Option<LeaderState>,
     /// The record keys in Raftline's legacy format that are still in the log and not yet deleted by a tombstone.
     legacy_keys: BTreeSet<Vec<u8>>,
+    /// `None` until the log has been loaded to its end once. Compaction that overtakes this replica afterwards may
+    /// remove a tombstone for a key that the replica holds.
+    integrity: Option<Integrity>,
 }
 
 impl Groups {
     /// Creates a group coordinator that has no state and is not yet the partition's leader.
     #[must_use]
     pub fn new(config: GroupsConfig) -> Self {
-        Self { config, store: Store::default(), topics: None, lead: None, legacy_keys: BTreeSet::new() }
+        let (store, legacy_keys) = Default::default();
+        Self { config, store, topics: None, lead: None, legacy_keys, integrity: None }
     }
 
     /// Returns the committed state as one record per key, like a fully compacted log. Applying these records to a new
@@ -123,6 +131,31 @@ impl Groups {
     #[must_use]
     pub fn same_state(&self, other: &Self) -> bool {
         self.store == other.store
+    }
+
+    /// Applies a committed record, given as its key and value in the log.
+    fn load_encoded(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), String> {
+        let unknown = |error: codec::RecordError| error.to_string();
+        if !codec::earlier::is_earlier(key) {
+            match codec::decode_offset_commit(key, value).map_err(unknown)? {
+                Some((group, topic, partition, value)) => self.store.commit(group, topic, partition, value),
+                None => self.store.apply(&GroupRecord::decode(key, value).map_err(unknown)?),
+            }
+            return Ok(());
+        }
+        for record in codec::earlier::decode(key, value).map_err(unknown)? {
+            self.store.apply(&record);
+        }
+        if value.is_some() {
+            self.legacy_keys.insert(key.to_vec());
+        } else {
+            self.legacy_keys.remove(key);
+        }
+        Ok(())
+    }
+
+    fn key_and_value(&self, record: &GroupRecord) -> KeyValue {
+        record.encode(&|topic| self.topic_id(topic))
     }
 
     /// Returns the topic's id, or `None` if the topic is unknown or deleted.
@@ -143,38 +176,36 @@ impl Groups {
     }
 }
 
+impl State for Groups {
+    fn load(&mut self, record: &Record<'_>) -> Result<(), String> {
+        self.load_encoded(record.key.unwrap_or_default(), record.value)
+    }
+
+    fn restore(&mut self, part: &[u8]) -> Result<u64, String> {
+        self.load_snapshot_part(part)
+    }
+
+    fn note_gap(&mut self) {
+        self.integrity = self.integrity.map(|_| Integrity::Broken);
+    }
+
+    fn caught_up(&mut self) -> Integrity {
+        *self.integrity.get_or_insert(Integrity::Exact)
+    }
+
+    fn clear(&mut self) {
+        (self.store, self.legacy_keys, self.integrity) = Default::default();
+    }
+}
+
 impl Machine for Groups {
     type Request = GroupRequest;
     type Answer = Answer;
     type Record = GroupRecord;
     type Cursor = Cursor;
 
-    fn load(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), String> {
-        let unknown = |error: codec::RecordError| error.to_string();
-        if !codec::earlier::is_earlier(key) {
-            match codec::decode_offset_commit(key, value).map_err(unknown)? {
-                Some((group, topic, partition, value)) => self.store.commit(group, topic, partition, value),
-                None => self.store.apply(&GroupRecord::decode(key, value).map_err(unknown)?),
-            }
-            return Ok(());
-        }
-        for record in codec::earlier::decode(key, value).map_err(unknown)? {
-            self.store.apply(&record);
-        }
-        if value.is_some() {
-            self.legacy_keys.insert(key.to_vec());
-        } else {
-            self.legacy_keys.remove(key);
-        }
-        Ok(())
-    }
-
-    fn snapshot(&self, after: Option<&Cursor>, bytes_max: usize) -> StatePart<Cursor> {
-        self.encode_snapshot_part(after, bytes_max)
-    }
-
-    fn restore(&mut self, part: &[u8]) -> Result<u64, String> {
-        self.load_snapshot_part(part)
+    fn snapshot(&self, after: Option<&Cursor>, bytes_max: usize) -> Option<StatePart<Cursor>> {
+        Some(self.encode_snapshot_part(after, bytes_max))
     }
 
     fn take_rewrites(&mut self) -> Vec<Vec<KeyValue>> {
@@ -185,12 +216,16 @@ impl Machine for Groups {
         codec::earlier::rewrite_batches(self.store.records(), &keys, &|topic| self.topic_id(topic))
     }
 
-    fn encode(&self, record: &GroupRecord) -> KeyValue {
-        record.encode(&|topic| self.topic_id(topic))
+    fn encode(&self, record: &GroupRecord) -> EncodedRecord {
+        self.key_and_value(record).into()
     }
 
     fn loading_answer() -> Answer {
         Err(GroupError::CoordinatorLoadInProgress)
+    }
+
+    fn not_leader_answer() -> Answer {
+        Err(GroupError::NotCoordinator)
     }
 
     /// Applies a committed record. On the leader, this also completes the requests that waited for it.
@@ -220,7 +255,7 @@ impl Machine for Groups {
     ///
     /// # Panics
     /// If this replica already leads.
-    fn lead(&mut self, now: Now, outputs: &mut Vec<GroupOutput>) {
+    fn lead(&mut self, now: Now, _: Term, outputs: &mut Vec<GroupOutput>) {
         assert!(self.lead.is_none(), "the coordinator is already the leader");
         self.lead = Some(LeaderState::load(&self.store, &self.config, now));
         if let Some(leading) = self.leader_context(now, outputs) {
@@ -265,7 +300,7 @@ impl Machine for Groups {
     }
 
     /// Drops the leader state, and fails every waiting request with `NOT_COORDINATOR`.
-    fn resign(&mut self, outputs: &mut Vec<GroupOutput>) {
+    fn resign(&mut self, _: Abort, outputs: &mut Vec<GroupOutput>) {
         let Some(mut lead) = self.lead.take() else { return };
         let withheld = lead.log.take_all().into_iter().filter_map(|after| match after {
             CommitAction::Respond { request, .. } => Some(request),
@@ -294,7 +329,7 @@ impl Machine for Groups {
         }
     }
 
-    fn roll_back(&mut self, now: Now, outputs: &mut Vec<GroupOutput>) {
+    fn roll_back(&mut self, now: Now, _: Abort, outputs: &mut Vec<GroupOutput>) {
         self.discard_uncommitted(now, outputs);
     }
 

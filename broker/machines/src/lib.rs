@@ -3,8 +3,8 @@
 //! A state machine turns requests into records, and builds its state from the committed records. It performs no I/O,
 //! reads no clock and starts no thread.
 //!
-//! Suggested reading order: [`machine`] (the trait), [`runtime`] (which drives a state machine over its log),
-//! [`limits`], and the one implementation, [`consumer_groups`].
+//! Suggested reading order: [`machine`] (the traits), [`runtime`] (which drives a state machine over its log),
+//! [`limits`], and the two implementations, [`tables`] and [`consumer_groups`].
 #![no_std]
 #![forbid(unsafe_code)]
 #![deny(clippy::wildcard_enum_match_arm)]
@@ -15,3 +15,4 @@ pub mod consumer_groups;
 pub mod limits;
 pub mod machine;
 pub mod runtime;
+pub mod tables;

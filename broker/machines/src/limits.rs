@@ -26,5 +26,14 @@ pub const CLOCK_JUMP_PAUSE: Duration = Duration::from_secs(10);
 /// The most reads that wait for a leadership confirmation. Further reads fail with a retriable error.
 pub const READS_WAITING_MAX: usize = 10_000;
 
-/// The delay before a failed group coordinator restarts.
-pub const GROUP_RESTART_PAUSE: Duration = Duration::from_millis(200);
+/// The longest pause between two attempts to read the log, while the replica is offline or has no leader.
+pub const RETRY_PAUSE_MAX: Duration = Duration::from_millis(200);
+
+/// The pause before the log is loaded again, after the state machine rejected one of its records.
+pub const FAILURE_PAUSE: Duration = Duration::from_secs(10);
+
+/// How long a follower's read of the log waits for new records. It bounds the life of a read that was abandoned.
+pub const FOLLOW_WAIT: Duration = Duration::from_secs(30);
+
+/// How long a linearizable read waits for the state machine to apply the records that its replica has committed.
+pub const APPLY_WAIT: Duration = Duration::from_secs(1);

@@ -1,23 +1,48 @@
-//! The trait that a state machine implements, and the types that it exchanges with the runtime.
+//! The traits that a state machine implements, and the types that it exchanges with the runtime.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
 use core::time::Duration;
+use raftline_proto::batch::Record;
+use raftline_proto::ids::Term;
 use raftline_proto::time::{Monotonic, Now};
 use raftline_shard::types::RequestId;
 
-/// An encoded record. A value of `None` is a tombstone.
+/// A record's key and value. A value of `None` is a tombstone.
 pub type KeyValue = (Vec<u8>, Option<Vec<u8>>);
 
-/// A state machine over the records of one compacted partition. It runs on the leader, and the next leader rebuilds the
-/// state from the log.
+/// The state that every replica builds from the committed records of one compacted partition.
+pub trait State {
+    /// Applies the next committed record. A batch is always passed whole, with no request in between.
+    ///
+    /// # Errors
+    /// A human-readable reason if this broker cannot hold the record, for example because it cannot decode it. The
+    /// runtime then clears the state, and tries again later.
+    fn load(&mut self, record: &Record<'_>) -> Result<(), String>;
+
+    /// Loads one part of a snapshot, and returns the number of log records that the part stands for.
+    ///
+    /// # Errors
+    /// The same as [`State::load`].
+    fn restore(&mut self, part: &[u8]) -> Result<u64, String>;
+
+    /// Reports that compaction removed the records before the next one.
+    fn note_gap(&mut self);
+
+    /// Returns whether the state is correct. Called whenever this replica's last committed record has been loaded.
+    fn caught_up(&mut self) -> Integrity;
+
+    /// Forgets all records, so that the log can be loaded again.
+    fn clear(&mut self);
+}
+
+/// The part of a state machine that answers requests and plans changes.
 ///
-/// The runtime passes it every committed record: first the existing ones ([`Machine::load`]), and then its own
-/// ([`Machine::apply`]). Requests and ticks arrive only between [`Machine::lead`] and [`Machine::resign`]. Its batches
-/// are appended in order, each one atomically.
-pub trait Machine {
+/// Only the leader changes the state: between [`Machine::lead`] and [`Machine::resign`], it requests appends and
+/// receives its own records through [`Machine::apply`]. Its batches are appended in order, each one atomically.
+pub trait Machine: State {
     /// An operation that a client sends.
     type Request;
     /// The result that is returned to the client.
@@ -27,67 +52,113 @@ pub trait Machine {
     /// The position at which the next part of a snapshot resumes.
     type Cursor: fmt::Debug;
 
-    /// Applies a record that was already in the log when this replica became the leader.
-    ///
-    /// # Errors
-    /// A human-readable reason if this version cannot decode the record. The state machine cannot run on this broker
-    /// then.
-    fn load(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), String>;
+    /// Whether followers answer some requests; see [`Freshness`].
+    const FOLLOWERS_ANSWER: bool = false;
 
-    /// Encodes the next part of a snapshot: about `bytes_max` bytes of the committed state. The part starts after the
-    /// cursor `after`, or at the beginning for `None`.
-    ///
-    /// The state may change between parts. Restoring all parts, and then replaying the log from the position of the
-    /// first part, must reproduce the state.
-    fn snapshot(&self, after: Option<&Self::Cursor>, bytes_max: usize) -> StatePart<Self::Cursor>;
+    /// Starts leading. Called once this replica leads in `term` and has loaded all committed records.
+    fn lead(&mut self, now: Now, term: Term, outputs: &mut Outputs<Self>);
 
-    /// Loads one part of a snapshot, and returns the number of log records that the part stands for.
-    ///
-    /// # Errors
-    /// The same as [`Machine::load`].
-    fn restore(&mut self, part: &[u8]) -> Result<u64, String>;
-
-    /// Returns batches that rewrite the loaded legacy records in the current format. They are appended before any other
-    /// record, and each one leaves the state unchanged.
-    fn take_rewrites(&mut self) -> Vec<Vec<KeyValue>>;
-
-    /// Starts serving requests. Called once this replica leads and has loaded all committed records.
-    fn lead(&mut self, now: Now, outputs: &mut Outputs<Self>);
-
-    /// Stops serving, because this replica lost the leadership or cannot append. Every waiting request must fail with
-    /// an error that makes the client look for the leader.
-    fn resign(&mut self, outputs: &mut Outputs<Self>);
-
-    /// Reports the cluster's topics: all of them in the first call, and only changes afterwards. `None` marks a deleted
-    /// topic. May be called before the state machine leads.
-    fn topics_changed(
-        &mut self,
-        now: Now,
-        changed: BTreeMap<String, Option<TopicSummary>>,
-        outputs: &mut Outputs<Self>,
-    );
+    /// Stops leading, and reverts to the committed state. Every request that waits for the leader must be answered.
+    fn resign(&mut self, abort: Abort, outputs: &mut Outputs<Self>);
 
     /// Handles a request. It must be answered exactly once, either immediately or by a deadline.
     fn handle(&mut self, now: Now, id: RequestId, request: Self::Request, outputs: &mut Outputs<Self>);
 
-    /// Converts a record to its key and value in the log.
-    fn encode(&self, record: &Self::Record) -> KeyValue;
+    /// Converts a record to its form in the log.
+    fn encode(&self, record: &Self::Record) -> EncodedRecord;
+
+    /// Returns true for a record that ends every [`Output::Append`] and summarises all changes so far. When appends
+    /// are combined into one batch, only the last such record is written, but all are applied.
+    fn is_summary(_record: &Self::Record) -> bool {
+        false
+    }
 
     /// Applies one of this leader's own records after it has committed.
     fn apply(&mut self, now: Now, record: &Self::Record, outputs: &mut Outputs<Self>);
 
-    /// Reverts to the committed state. The runtime calls this after it has discarded all of the state machine's
-    /// uncommitted records.
-    fn roll_back(&mut self, now: Now, outputs: &mut Outputs<Self>);
+    /// Reverts to the committed state, and continues to lead. The runtime has discarded all uncommitted records.
+    fn roll_back(&mut self, now: Now, abort: Abort, outputs: &mut Outputs<Self>);
 
-    /// Handles the deadlines that have passed.
+    /// Answers the requests that waited for the committed state to change. Called on every replica, after records
+    /// were loaded or applied, and after the state was cleared.
+    fn state_changed(&mut self, _outputs: &mut Outputs<Self>) {}
+
+    /// Handles the deadlines that have passed. Called on followers too.
     fn tick(&mut self, now: Now, expiry: Expiry, outputs: &mut Outputs<Self>);
 
     /// Returns the time at which [`Machine::tick`] must be called, or `None` if no deadline is pending.
     fn next_deadline(&self) -> Option<Monotonic>;
 
-    /// Returns the retriable error for requests that arrive before the log is loaded.
+    /// Encodes the next part of a snapshot: about `bytes_max` bytes of the committed state. The part starts after the
+    /// cursor `after`, or at the beginning for `None`. Returns `None` if this machine writes no snapshots.
+    ///
+    /// The state may change between parts. Restoring all parts, and then replaying the log from the position of the
+    /// first part, must reproduce the state.
+    fn snapshot(&self, _after: Option<&Self::Cursor>, _bytes_max: usize) -> Option<StatePart<Self::Cursor>> {
+        None
+    }
+
+    /// Returns batches that rewrite the loaded legacy records in the current format. They are appended before any other
+    /// record, and each one leaves the state unchanged.
+    fn take_rewrites(&mut self) -> Vec<Vec<KeyValue>> {
+        Vec::new()
+    }
+
+    /// Reports the cluster's topics: all of them in the first call, and only changes afterwards. `None` marks a deleted
+    /// topic. Called on followers too.
+    fn topics_changed(
+        &mut self,
+        _now: Now,
+        _changed: BTreeMap<String, Option<TopicSummary>>,
+        _outputs: &mut Outputs<Self>,
+    ) {
+    }
+
+    /// Reports the configs of the machine's own topic, at the start and after each change.
+    fn configure(&mut self, _configs: &BTreeMap<String, String>) {}
+
+    /// Returns the retriable error for a request that had no effect, because this replica is not ready for it.
     fn loading_answer() -> Self::Answer;
+
+    /// Returns the error for a request that had no effect, because only the leader can handle it.
+    fn not_leader_answer() -> Self::Answer;
+}
+
+/// The result of checking a replica's state after it has loaded its log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Integrity {
+    /// The state equals the one that the leader had at this point of the log.
+    Exact,
+    /// Compaction removed records whose replacements come later in the log than this replica has.
+    Incomplete,
+    /// The state may hold a key whose tombstone was removed before it was read. The log must be loaded again.
+    Broken,
+}
+
+/// The fate of a leader's uncommitted records when it gives them up.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Abort {
+    /// The records are not in the log, so their requests can be repeated.
+    Rejected,
+    /// The records are not in the log, because the disk is full.
+    DiskFull,
+    /// Some of the records may still commit.
+    Unknown,
+}
+
+/// A record that is ready to be appended.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct EncodedRecord {
+    pub key: Vec<u8>,
+    /// The value, or `None` for a tombstone.
+    pub value: Option<Vec<u8>>,
+    pub headers: Vec<(&'static str, Vec<u8>)>,
+}
+
+impl From<KeyValue> for EncodedRecord {
+    fn from((key, value): KeyValue) -> Self {
+        Self { key, value, headers: Vec::new() }
+    }
 }
 
 /// One encoded piece of a snapshot, with the cursor for the next piece.
@@ -106,6 +177,9 @@ pub struct StatePart<P> {
 pub enum Output<A, R> {
     /// Sends a response now. Every request gets exactly one.
     Respond { request: RequestId, answer: A },
+    /// Sends a response once a majority has confirmed that this replica still leads, and a retriable error otherwise.
+    /// This is for a write that turned out to change nothing, because no commit proves that its answer is current.
+    RespondIfLeader { request: RequestId, answer: A },
     /// Appends the records as one atomic batch, after those of earlier outputs. The state machine itself holds back any
     /// response that depends on their commit.
     Append {
@@ -120,12 +194,17 @@ pub type Outputs<M> = Vec<Output<<M as Machine>::Answer, <M as Machine>::Record>
 /// The consistency that a request needs from the state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Freshness {
-    /// The request may use this replica's state, even if a newer leader exists. This is safe for writes, because only
+    /// The request may use this leader's state, even if a newer leader exists. This is safe for writes, because only
     /// the current leader can commit.
     Local,
-    /// The state must include every write that any leader acknowledged before the request arrived. This costs a round
-    /// trip to a majority, but no log entry.
+    /// The leader answers, and its state must include every write that any leader acknowledged before the request
+    /// arrived. This costs a round trip to a majority, but no log entry.
     Linearizable,
+    /// Any replica answers from its committed state, which may be stale. The replica must have caught up with the
+    /// leader once since it started.
+    ReplicaLocal,
+    /// Any replica answers, once it has applied everything that was committed before the request arrived.
+    ReplicaLinearizable,
 }
 
 /// The append timeout and snapshot interval of a runtime.

@@ -26,6 +26,7 @@ mod queue_bounds;
 mod quorum_durable;
 mod retention;
 mod schemas;
+mod tables;
 mod vote_durable;
 mod watermark;
 
@@ -96,6 +97,7 @@ impl Default for Checks {
                 Box::<schemas::SchemaIds>::default(),
                 Box::<retention::RetentionSafety>::default(),
                 Box::<groups::ConsumerGroupSafety>::default(),
+                Box::<tables::TableSafety>::default(),
                 Box::new(queue_bounds::QueueBounds),
                 Box::<liveness::Liveness>::default(),
             ],

@@ -9,6 +9,7 @@ pub mod producer;
 pub mod reassigner;
 pub mod record_deleter;
 pub mod schema_registrar;
+pub mod table_user;
 pub mod topic_admin;
 
 use std::time::Duration;
@@ -16,6 +17,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftline_executor::payload::OutReply;
 use raftline_machines::consumer_groups::types::{Answer, GroupRequest};
+use raftline_machines::tables::{Operation, TableAnswer};
 use raftline_proto::entry::BatchInfo;
 use raftline_proto::ids::{GroupId, NodeId, Offset, Term};
 use raftline_proto::time::Monotonic;
@@ -58,6 +60,8 @@ pub enum Request {
     Transfer(GroupId),
     /// Send a request to a consumer group's coordinator.
     Group(Box<GroupRequest>),
+    /// Send a request to a table's replica.
+    Table(Box<Operation>),
 }
 
 /// A request with its destination and correlation tag.
@@ -76,6 +80,8 @@ pub enum Response {
     Shard(OutReply),
     /// A reply from a group coordinator.
     Group(Answer),
+    /// A reply from a table's replica.
+    Table(TableAnswer),
 }
 
 /// The actions that a client requests after a wake-up or a response.
@@ -152,6 +158,8 @@ pub enum Client {
     Operator(operator::Operator),
     /// Takes part in a consumer group.
     Member(Box<group_member::Member>),
+    /// Reads, writes or watches a table.
+    TableUser(table_user::TableUser),
 }
 
 impl Client {
@@ -168,6 +176,7 @@ impl Client {
             Self::Registrar(registrar) => registrar.wake(around, wishes),
             Self::Operator(replacer) => replacer.wake(around, wishes),
             Self::Member(member) => member.wake(around, wishes),
+            Self::TableUser(user) => user.wake(around, wishes),
         }
     }
 
@@ -179,12 +188,14 @@ impl Client {
         around: &mut ClientEnv<'_>,
         wishes: &mut ClientOutput,
     ) {
-        let (reply, answer) = match response {
-            Some(Response::Shard(reply)) => (Some(reply), None),
-            Some(Response::Group(answer)) => (None, Some(answer)),
-            None => (None, None),
+        let (reply, answer, of_table) = match response {
+            Some(Response::Shard(reply)) => (Some(reply), None, None),
+            Some(Response::Group(answer)) => (None, Some(answer), None),
+            Some(Response::Table(answer)) => (None, None, Some(answer)),
+            None => (None, None, None),
         };
         match self {
+            Self::TableUser(user) => user.on_response(tag, of_table, around, wishes),
             Self::Member(member) => member.on_response(tag, answer, around, wishes),
             Self::Producer(producer) => producer.on_response(tag, reply, around, wishes),
             Self::Consumer(consumer) => consumer.on_response(tag, reply, around, wishes),

@@ -6,10 +6,13 @@ use std::fmt;
 use std::sync::Arc;
 
 use raftline_machines::consumer_groups::record::GroupRecord;
+use raftline_machines::machine::EncodedRecord;
+use raftline_machines::tables::{Operation, TableAnswer};
 use raftline_proto::command::TrimReason;
 use raftline_proto::entry::{EntryHeader, EntryKind, ProducerBatch};
 use raftline_proto::ids::{EntryId, GroupId, HardState, Index, Membership, NodeId, Offset, ProducerId, Term};
 use raftline_proto::producers::SEQUENCE_MAX;
+use raftline_proto::time::Monotonic;
 use raftline_raft::types::Message;
 use raftline_shard::image::MetadataImage;
 use raftline_shard::types::{Durability, RequestId, ServedBy};
@@ -149,6 +152,33 @@ pub struct Rule {
     pub through: Index,
     /// The offset below which tombstones are removed.
     pub tombstones_before: Offset,
+}
+
+/// An observation of a table. Times are the simulator's, and not those of a node's clock.
+#[derive(Clone, Copy, Debug)]
+pub enum TableFact<'a> {
+    /// A leader sent a batch to its log. `content` is the batch's hash.
+    Appended {
+        at: Monotonic,
+        content: u64,
+        records: &'a [EncodedRecord],
+    },
+    /// A client's request reached a node.
+    Asked {
+        at: Monotonic,
+        request: RequestId,
+        operation: &'a Operation,
+    },
+    Answered {
+        life: Life,
+        request: RequestId,
+        answer: &'a TableAnswer,
+    },
+    /// The contents of a replica at the end of the run.
+    Final {
+        life: Life,
+        records: &'a [EncodedRecord],
+    },
 }
 
 /// An observation for the checkers.
@@ -351,6 +381,8 @@ pub enum Fact<'a> {
         /// The latest record for each key in the group coordinator's log.
         records: &'a [GroupRecord],
     },
+    /// A table's replica or client did something.
+    Table(TableFact<'a>),
     /// The size of a bounded queue or resource was measured.
     QueueLevel {
         life: Life,

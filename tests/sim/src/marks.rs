@@ -111,6 +111,18 @@ pub enum Mark {
     GroupsRefused,
     /// A member's offset commit was acknowledged.
     GroupCommitted,
+    /// A follower answered a read of a table.
+    TableReadAtFollower,
+    /// A table's leader answered a transaction that changed nothing.
+    TableCompareFailed,
+    /// A watch asked for revisions that were no longer in a table's history.
+    TableWatchCompacted,
+    /// A client tried to renew a lease that had expired.
+    TableLeaseEnded,
+    /// A table's leader could not tell a client whether its write had committed.
+    TableOutcomeUnknown,
+    /// Compaction overtook a table's replica, which then loaded its log again.
+    TableReloaded,
     /// A node that joined the cluster later received the metadata.
     Joined,
     /// A node lost its disk, and rejoined the cluster with an empty one.
@@ -168,7 +180,7 @@ pub enum Mark {
 }
 
 /// Every situation that the simulator must cover, in declaration order. [`Marks`] indexes its counters in this order.
-pub const ALL: [Mark; 77] = [
+pub const ALL: [Mark; 83] = [
     Mark::FollowerTruncates,
     Mark::OldTermPendingAtElection,
     Mark::TornTailCut,
@@ -221,6 +233,12 @@ pub const ALL: [Mark; 77] = [
     Mark::GroupsRestored,
     Mark::GroupsRefused,
     Mark::GroupCommitted,
+    Mark::TableReadAtFollower,
+    Mark::TableCompareFailed,
+    Mark::TableWatchCompacted,
+    Mark::TableLeaseEnded,
+    Mark::TableOutcomeUnknown,
+    Mark::TableReloaded,
     Mark::Joined,
     Mark::DiskReplaced,
     Mark::BrokerRetired,

@@ -19,7 +19,7 @@ use raftline_storage::{Disk, SimDisk, SyncPart};
 
 use super::facts::Life;
 use super::plan::Plan;
-use super::world::{Coordinators, new_monitor};
+use super::world::{Machines, new_monitor};
 
 /// A simulated machine with its disk, its process and its current faults.
 pub struct Node {
@@ -125,7 +125,7 @@ pub enum CrashKind {
     PowerLoss,
 }
 
-/// A running broker: its shards, heartbeat monitor and group coordinators.
+/// A running broker: its shards, heartbeat monitor and state machines.
 pub struct Process {
     /// The node and start number of this process.
     pub life: Life,
@@ -144,8 +144,7 @@ pub struct Process {
     pub heard: BTreeMap<NodeId, u64>,
     /// The time at which an fsync last completed.
     pub synced: Option<Monotonic>,
-    /// The consumer group coordinators on this node.
-    pub coordinators: Coordinators,
+    pub machines: Machines,
 }
 
 /// One shard (a set of Raft groups that are processed sequentially), with the executor that performs its I/O, its inbox
@@ -296,7 +295,7 @@ impl Node {
         }
         let pulse = pulse.expect("at least one shard");
         let (heard, synced, beat_at) = (BTreeMap::new(), None, None);
-        let (born, metadata_closed, coordinators) = (now, false, Coordinators::default());
+        let (born, metadata_closed, machines) = (now, false, Machines::default());
         let process = Process {
             life,
             boot,
@@ -307,7 +306,7 @@ impl Node {
             shards,
             heard,
             synced,
-            coordinators,
+            machines,
         };
         self.identity.promised = promised;
         self.identity.recorded_at_start.get_or_insert(process.recorded());

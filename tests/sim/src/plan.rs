@@ -1,7 +1,10 @@
 //! The configuration that a seed determines before a run: the cluster, its timings, the workload and the faults. Each
 //! kind of fault is randomly enabled, and then given a random intensity.
 
+mod machines;
 mod topology;
+
+pub use machines::{Grouping, TableLoad};
 
 use std::time::Duration;
 
@@ -175,21 +178,8 @@ pub struct Upkeep {
     pub registering: Option<Duration>,
     /// The mean pause between partition reassignments, if enabled.
     pub moving: Option<Duration>,
-}
-
-/// The settings of two consumer groups, one per protocol, that read the first topic.
-#[derive(Clone, Copy, Debug)]
-pub struct Grouping {
-    /// The number of members in each group.
-    pub members: u32,
-    /// The partition count of the topic.
-    pub partitions: i32,
-    /// The session timeout of a member.
-    pub session: Duration,
-    /// The mean pause between two requests of a member.
-    pub heartbeats: Duration,
-    /// The number of records that a group coordinator writes between two snapshots of its state.
-    pub snapshot_after: u64,
+    /// The settings of a table with its own clients, if there is one.
+    pub table: Option<TableLoad>,
 }
 
 /// The settings for creating and altering extra topics that have no producers.
@@ -205,7 +195,9 @@ impl Upkeep {
     /// Returns whether records can be removed by compaction, retention or request.
     #[must_use]
     pub fn removes_records(&self) -> bool {
-        self.erasures.is_some() || self.configs.iter().any(|configs| !configs.is_empty())
+        self.erasures.is_some()
+            || self.table.is_some()
+            || self.configs.iter().any(|configs| !configs.is_empty())
     }
 
     /// Returns a topic's `retention.bytes` and `retention.ms`, each `None` if it is not set.
@@ -266,6 +258,7 @@ impl Plan {
         plan.draw_leases(&mut Random::from_seed(seed ^ 0x1ea5));
         plan.draw_lost_votes(&mut Random::from_seed(seed ^ 0x107e));
         plan.draw_witnesses(&mut Random::from_seed(seed ^ 0x3175));
+        plan.draw_table(&mut Random::from_seed(seed ^ 0x7ab1));
         plan
     }
 
@@ -450,19 +443,6 @@ impl Plan {
     fn draw_schema_changes(&mut self, rng: &mut Random) {
         if rng.hit(Odds::percent(20)) {
             self.upkeep.registering = Some(rng.span(Duration::from_millis(20), Duration::from_millis(400)));
-        }
-    }
-
-    /// In some runs, adds consumer groups that read the first topic.
-    fn draw_consumer_groups(&mut self, rng: &mut Random) {
-        if rng.hit(Odds::percent(25)) {
-            self.grouping = Some(Grouping {
-                members: u32::try_from(rng.between(1, 3)).expect("few"),
-                partitions: self.topics.first().map_or(1, |count| i32::try_from(*count).expect("few")),
-                session: (self.timings.heartbeat_timeout + self.timings.election_max) * 3,
-                heartbeats: self.load.pause,
-                snapshot_after: rng.between(5, 60),
-            });
         }
     }
 

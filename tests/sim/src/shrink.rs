@@ -30,6 +30,7 @@ fn smaller(plan: &Plan) -> impl Iterator<Item = Plan> + use<> {
     without(&|plan| plan.network = plan.network.quiet());
     without(&|plan| plan.short_reigns = Odds::NEVER);
     without(&|plan| plan.grouping = None);
+    without(&|plan| plan.upkeep.table = None);
     without(&|plan| plan.upkeep.erasures = None);
     without(&|plan| plan.upkeep.meddling = None);
     without(&|plan| plan.upkeep.registering = None);

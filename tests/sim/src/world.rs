@@ -6,6 +6,7 @@
 
 mod backup_restore;
 mod broker_removal;
+mod client_setup;
 mod client_traffic;
 mod compaction;
 mod convergence;
@@ -19,12 +20,14 @@ mod heartbeat;
 mod links;
 pub mod log_view;
 mod lost_founder;
+mod machines;
 mod metadata_recovery;
 mod offset_queries;
 mod port;
 mod readmission;
 mod requests;
 mod retention;
+mod tables;
 mod turn;
 mod turn_facts;
 mod unsafe_recovery;
@@ -52,10 +55,10 @@ use super::random::Random;
 use super::trace::{Place, Trace};
 use client_traffic::ClientPool;
 use disks::DurableLogs;
-use group_coordinators::CoordinatorInput;
-pub use group_coordinators::Coordinators;
 pub use heartbeat::{HeartbeatInput, new_monitor};
 use log_view::Views;
+use machines::MachineInput;
+pub use machines::Machines;
 
 /// The complete state of one simulated cluster.
 pub struct World {
@@ -169,10 +172,8 @@ pub(super) enum Step {
     Request { client: usize, call: Box<Call>, straggles: bool },
     /// A response reaches a client.
     Response { client: usize, tag: u64, reply: Option<Box<Response>> },
-    /// An input reaches a group coordinator.
-    CoordinatorInput { life: Life, group: GroupId, number: u64, brought: CoordinatorInput },
-    /// A node starts or stops consumer group coordinators, to match the partitions that it now leads.
-    UpdateCoordinators(Life),
+    /// An input reaches a state machine.
+    MachineInput { life: Life, group: GroupId, number: u64, input: MachineInput },
     /// A client's timer fires.
     Client { client: usize, at: Monotonic },
     /// The fault at this index in the plan's list of faults is injected.
@@ -312,10 +313,9 @@ impl World {
             Step::Request { straggles: true, .. } if self.faults_ended_at.is_some() => {}
             Step::Request { client, call, .. } => self.request(client, *call),
             Step::Response { client, tag, reply } => self.response(client, tag, reply.map(|reply| *reply)),
-            Step::CoordinatorInput { life, group, number, brought } => {
-                self.deliver_to_coordinator(life, group, number, brought)
+            Step::MachineInput { life, group, number, input } => {
+                self.deliver_to_machine(life, group, number, input)
             }
-            Step::UpdateCoordinators(life) => self.update_coordinators(life),
             Step::Client { client, at } => self.wake_client(client, at),
             Step::Fault(fault) => self.inject_fault(fault),
             Step::FailLeader(life, group) => self.fail_leader(life, group),

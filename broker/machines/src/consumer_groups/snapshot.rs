@@ -11,7 +11,7 @@
 
 use super::Groups;
 use super::record::{GroupRecord, OffsetValue};
-use crate::machine::{KeyValue, Machine, StatePart};
+use crate::machine::{KeyValue, StatePart};
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -78,7 +78,7 @@ impl Groups {
         if let Some(from) = classic_from {
             for (group, value) in self.store.classic.range::<str, _>((from, Unbounded)) {
                 let record = GroupRecord::Classic { group: group.clone(), value: Some(value.clone()) };
-                if packer.record(self.encode(&record)) {
+                if packer.record(self.key_and_value(&record)) {
                     return Some(Cursor::Classic { group: group.clone() });
                 }
             }
@@ -96,7 +96,7 @@ impl Groups {
                 if done.is_some_and(|done| (kind, member_id) <= done) {
                     continue;
                 }
-                if packer.record(self.encode(&record)) {
+                if packer.record(self.key_and_value(&record)) {
                     return Some(Cursor::Consumer {
                         group: group.clone(),
                         kind,
@@ -146,7 +146,7 @@ impl Groups {
                 RECORD => {
                     let (key, value) = (bytes(&mut reader)?, bytes(&mut reader)?);
                     records += 1;
-                    self.load(key, Some(value))?;
+                    self.load_encoded(key, Some(value))?;
                 }
                 found => {
                     return Err(format!(

@@ -1,71 +1,244 @@
-//! Linearizable reads (ReadIndex, section 6.4 of Ongaro's thesis). A read waits until a majority has confirmed this
+//! Linearizable reads (ReadIndex, section 6.4 of Ongaro's thesis). A read waits until a majority has confirmed the
 //! leader after the read arrived. This prevents the following stale read:
 //!
-//! 1. A coordinator is paused, and another one is elected.
-//! 2. The new coordinator acknowledges offset 40.
-//! 3. The old coordinator resumes, and returns offset 10 from its memory.
+//! 1. A leader is paused, and another one is elected.
+//! 2. The new leader acknowledges a write.
+//! 3. The old leader resumes, and returns the earlier value from its memory.
 //!
-//! The state machine has applied every write that it acknowledged, so there is no index to wait for.
+//! A read that only the leader serves needs nothing more, because the leader has applied every write that it
+//! acknowledged. A read at any replica also waits until the state machine has applied the leader's commit index.
 
-use super::{Action, Actions, LogRequest, Runtime};
-use crate::limits::READS_WAITING_MAX;
+use super::{Action, Actions, LogRequest, Runtime, Ticket};
+use crate::limits::{APPLY_WAIT, READS_WAITING_MAX};
 use crate::machine::{Freshness, Machine};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
-use core::{fmt, mem};
-use raftline_proto::time::Now;
-use raftline_shard::types::{FetchError, RequestId};
+use core::mem;
+use raftline_proto::ids::Offset;
+use raftline_proto::time::{Monotonic, Now};
+use raftline_shard::types::RequestId;
 
-/// The reads that wait for a majority to confirm that this replica still leads. Invariant: such a check is in flight
-/// exactly if `covered` is not empty.
-pub(super) struct Reads<R> {
-    /// The reads that arrived before the current leadership check was sent. They are served when that check succeeds.
-    covered: Vec<(RequestId, R)>,
-    /// The reads that arrived after the current leadership check was sent. They must wait for the next check.
-    later: Vec<(RequestId, R)>,
+/// Requests that share one check with a majority. At most one check is in flight.
+pub(super) struct Rounds<T> {
+    ticket: Option<Ticket>,
+    /// The requests that arrived before the check in flight was sent. They are served when that check succeeds.
+    covered: Vec<(RequestId, T)>,
+    /// The requests that must wait for the next check.
+    later: Vec<(RequestId, T)>,
 }
 
-impl<R> Reads<R> {
-    pub const fn new() -> Self {
-        Self { covered: Vec::new(), later: Vec::new() }
+/// The requests that wait for a majority to confirm that this replica still leads.
+pub(super) type LeaderReads<M> = Rounds<Waiter<<M as Machine>::Request, <M as Machine>::Answer>>;
+
+/// The work that remains for a request once the leadership is confirmed.
+pub(super) enum Waiter<R, A> {
+    /// The state machine handles this request.
+    Request(R),
+    /// The client receives this answer.
+    Answer(A),
+}
+
+/// The reads that any replica may serve.
+pub(super) struct ReplicaReads<R> {
+    rounds: Rounds<R>,
+    /// The confirmed reads that wait for the state machine, oldest first.
+    confirmed: VecDeque<ConfirmedReads<R>>,
+    contact: Contact,
+}
+
+struct ConfirmedReads<R> {
+    /// The offset that the state machine must reach.
+    end: Offset,
+    deadline: Monotonic,
+    reads: Vec<(RequestId, R)>,
+}
+
+/// How recently a replica was known to be up to date. Reads that it may not serve fail at once, so that they can go
+/// to the leader instead of waiting for a replica that is far behind.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Contact {
+    /// The state has never been up to date, so it may be arbitrarily old. The replica serves no reads.
+    Never,
+    /// The last check failed. The replica serves only reads that accept a stale state.
+    Lost,
+    Current,
+}
+
+impl<T> Default for Rounds<T> {
+    fn default() -> Self {
+        Self { ticket: None, covered: Vec::new(), later: Vec::new() }
     }
 }
 
-impl<R> fmt::Debug for Reads<R> {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{} and {} reads", self.covered.len(), self.later.len())
+impl<T> Rounds<T> {
+    pub fn awaits(&self, ticket: Ticket) -> bool {
+        self.ticket == Some(ticket)
+    }
+
+    pub fn into_ids(self) -> impl Iterator<Item = RequestId> {
+        self.covered.into_iter().chain(self.later).map(|(id, _)| id)
+    }
+
+    fn begin(&mut self, ticket: Ticket) {
+        (self.ticket, self.covered) = (Some(ticket), mem::take(&mut self.later));
+    }
+
+    fn finish(&mut self) -> Vec<(RequestId, T)> {
+        self.ticket = None;
+        mem::take(&mut self.covered)
+    }
+
+    fn is_due(&self) -> bool {
+        self.ticket.is_none() && !self.later.is_empty()
+    }
+}
+
+impl<R> Default for ReplicaReads<R> {
+    fn default() -> Self {
+        Self { rounds: Rounds::default(), confirmed: VecDeque::new(), contact: Contact::Never }
+    }
+}
+
+impl<R> ReplicaReads<R> {
+    pub fn awaits(&self, ticket: Ticket) -> bool {
+        self.rounds.awaits(ticket)
+    }
+
+    pub fn deadline(&self) -> Option<Monotonic> {
+        self.confirmed.front().map(|first| first.deadline)
+    }
+
+    pub fn note_contact(&mut self) {
+        self.contact = Contact::Current;
+    }
+
+    pub fn forget_contact(&mut self) {
+        self.contact = Contact::Never;
+    }
+
+    fn lose_contact(&mut self) {
+        if self.contact == Contact::Current {
+            self.contact = Contact::Lost;
+        }
     }
 }
 
 impl<M: Machine> Runtime<M> {
-    /// Handles the result of [`LogRequest::Confirm`]. On an error, the waiting reads fail with a retriable error.
-    pub fn confirmed(&mut self, now: Now, outcome: &Result<(), FetchError>, actions: &mut Actions<M>) {
-        for (id, request) in mem::take(&mut self.reads.covered) {
-            match outcome {
-                Ok(()) => self.handle_request(now, id, request, Freshness::Local, actions),
-                Err(_) => actions.push(Action::Respond { request: id, answer: M::loading_answer() }),
+    pub(super) fn await_confirmation(
+        &mut self,
+        id: RequestId,
+        waiter: Waiter<M::Request, M::Answer>,
+        actions: &mut Actions<M>,
+    ) {
+        match self.leadership.as_mut().filter(|leadership| leadership.reads.later.len() < READS_WAITING_MAX) {
+            Some(leadership) => leadership.reads.later.push((id, waiter)),
+            None => actions.push(refuse::<M>(id)),
+        }
+        self.confirm(actions);
+    }
+
+    /// Handles the result of [`LogRequest::Confirm`]: the high watermark, or `None` if the check failed.
+    pub(super) fn confirmed(&mut self, now: Now, end: Option<Offset>, actions: &mut Actions<M>) {
+        let Some(leadership) = &mut self.leadership else { return };
+        // If an append committed after it was rolled back, followers may already show records that this state lacks.
+        let is_current =
+            end.is_some_and(|end| end <= self.feed.position || !leadership.writer.has_given_up());
+        for (id, waiter) in leadership.reads.finish() {
+            match waiter {
+                _ if !is_current => actions.push(refuse::<M>(id)),
+                Waiter::Request(request) => self.handle_request(now, id, request, Freshness::Local, actions),
+                Waiter::Answer(answer) => actions.push(Action::Respond { request: id, answer }),
             }
         }
         self.confirm(actions);
     }
 
-    pub(super) fn park_read(&mut self, id: RequestId, request: M::Request, actions: &mut Actions<M>) {
-        if self.reads.later.len() >= READS_WAITING_MAX {
-            actions.push(Action::Respond { request: id, answer: M::loading_answer() });
-            return;
-        }
-        self.reads.later.push((id, request));
-        self.confirm(actions);
-    }
-
-    pub(super) fn refuse_reads(&mut self, actions: &mut Actions<M>) {
-        let all = self.reads.covered.drain(..).chain(self.reads.later.drain(..));
-        actions.extend(all.map(|(request, _)| Action::Respond { request, answer: M::loading_answer() }));
-    }
-
     fn confirm(&mut self, actions: &mut Actions<M>) {
-        if self.reads.covered.is_empty() && !self.reads.later.is_empty() {
-            self.reads.covered = mem::take(&mut self.reads.later);
-            actions.push(Action::Ask(LogRequest::Confirm));
+        let due = self.leadership.as_ref().filter(|leadership| leadership.reads.is_due());
+        let Some(term) = due.map(|leadership| leadership.term) else { return };
+        let ticket = self.ask(LogRequest::Confirm(term), actions);
+        if let Some(leadership) = &mut self.leadership {
+            leadership.reads.begin(ticket);
         }
     }
+
+    pub(super) fn read_at_replica(
+        &mut self,
+        now: Now,
+        (id, request): (RequestId, M::Request),
+        freshness: Freshness,
+        actions: &mut Actions<M>,
+    ) {
+        let (contact, is_local) = (self.reads.contact, freshness == Freshness::ReplicaLocal);
+        if !self.feed.is_exact {
+            actions.push(refuse::<M>(id));
+        } else if is_local && contact != Contact::Never {
+            self.with_machine(now, actions, |machine, outputs| machine.handle(now, id, request, outputs));
+        } else if contact == Contact::Current && self.reads.rounds.later.len() < READS_WAITING_MAX {
+            self.reads.rounds.later.push((id, request));
+            self.ask_barrier(actions);
+        } else {
+            actions.push(refuse::<M>(id));
+            self.synchronise(actions);
+        }
+    }
+
+    /// Checks whether this replica is up to date, unless it is known to be.
+    pub(super) fn synchronise(&mut self, actions: &mut Actions<M>) {
+        if M::FOLLOWERS_ANSWER && self.reads.contact != Contact::Current {
+            self.ask_barrier(actions);
+        }
+    }
+
+    fn ask_barrier(&mut self, actions: &mut Actions<M>) {
+        if self.reads.rounds.ticket.is_none() {
+            let ticket = self.ask(LogRequest::Barrier, actions);
+            self.reads.rounds.begin(ticket);
+        }
+    }
+
+    /// Handles the result of [`LogRequest::Barrier`]: the high watermark, or `None` if the barrier failed.
+    pub(super) fn barrier_passed(&mut self, now: Now, end: Option<Offset>, actions: &mut Actions<M>) {
+        let reads = self.reads.rounds.finish();
+        match end {
+            Some(end) => {
+                let deadline = now.monotonic + APPLY_WAIT;
+                self.reads.confirmed.push_back(ConfirmedReads { end, deadline, reads });
+                self.serve_applied_reads(now, actions);
+            }
+            None => {
+                self.reads.lose_contact();
+                actions.extend(reads.into_iter().map(|(id, _)| refuse::<M>(id)));
+            }
+        }
+        if self.reads.rounds.is_due() {
+            self.ask_barrier(actions);
+        }
+    }
+
+    /// Serves the confirmed reads whose records the state machine has applied, and fails those that cannot wait.
+    pub(super) fn serve_applied_reads(&mut self, now: Now, actions: &mut Actions<M>) {
+        while let Some(first) = self.reads.confirmed.front() {
+            let is_applied = self.feed.is_exact && self.feed.position >= first.end;
+            if self.feed.is_exact && !is_applied && now.monotonic < first.deadline {
+                return;
+            }
+            let Some(ConfirmedReads { reads, .. }) = self.reads.confirmed.pop_front() else { return };
+            if is_applied {
+                self.reads.note_contact();
+                let mut outputs = Vec::new();
+                reads
+                    .into_iter()
+                    .for_each(|(id, request)| self.machine.handle(now, id, request, &mut outputs));
+                self.perform(outputs, actions);
+            } else {
+                self.reads.lose_contact();
+                actions.extend(reads.into_iter().map(|(id, _)| refuse::<M>(id)));
+            }
+        }
+    }
+}
+
+fn refuse<M: Machine>(request: RequestId) -> Action<M::Answer> {
+    Action::Respond { request, answer: M::loading_answer() }
 }

@@ -1,4 +1,4 @@
-//! Decides when to write a snapshot into the log, so that the next leader need not replay all records.
+//! Decides when to write a snapshot into the log, so that a restarted replica need not replay all records.
 
 use crate::limits::SNAPSHOT_PART_BYTES;
 use crate::machine::{Machine, StatePart};
@@ -65,10 +65,10 @@ impl<P> Snapshots<P> {
         if !is_due || others_wait && self.wrote_part_last {
             return None;
         }
+        let cursor = self.in_progress.as_ref().and_then(|under_way| under_way.cursor.as_ref());
+        let StatePart { state, records, next } = machine.snapshot(cursor, SNAPSHOT_PART_BYTES)?;
         let under_way =
             self.in_progress.get_or_insert(SnapshotInProgress { parts: 0, cursor: None, size: 0, since: 0 });
-        let StatePart { state, records, next } =
-            machine.snapshot(under_way.cursor.as_ref(), SNAPSHOT_PART_BYTES);
         let (number, is_last) = (under_way.parts, next.is_none());
         under_way.parts += 1;
         under_way.size += records;

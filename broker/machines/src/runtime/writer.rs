@@ -1,8 +1,8 @@
-//! Queues the runtime's records, and appends them one batch at a time.
+//! Queues the leader's records, and tracks the one batch in flight.
 
-use super::Halt;
+use super::Ticket;
 use crate::limits::APPEND_BYTES;
-use crate::machine::KeyValue;
+use crate::machine::{EncodedRecord, KeyValue, Machine};
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -15,7 +15,7 @@ pub(super) struct Writer<R> {
     /// The state machine's batches, in order.
     queued: VecDeque<Vec<R>>,
     /// Batches that rewrite legacy records. They are appended before `queued`.
-    rewritten: VecDeque<Vec<KeyValue>>,
+    rewrites: VecDeque<Vec<KeyValue>>,
     /// Whether the last append was rejected. The runtime logs only changes of this status, not every rejection.
     is_refused: bool,
     append_timeout: Duration,
@@ -35,84 +35,92 @@ pub(super) enum Appended<R> {
 /// A batch in flight, whose outcome is not known yet.
 #[derive(Debug)]
 struct PendingAppend<R> {
-    what: Appended<R>,
+    ticket: Ticket,
+    batch: Appended<R>,
+    /// The number of offsets that the batch takes.
+    count: u64,
     since: Monotonic,
     /// True if the append timed out and its waiting requests failed. It may still commit.
     is_given_up: bool,
 }
 
 impl<R: PartialEq> Writer<R> {
-    pub fn new(patience: Duration) -> Self {
-        let (queued, rewritten) = (VecDeque::new(), VecDeque::new());
-        Self { in_flight: None, queued, rewritten, is_refused: false, append_timeout: patience }
+    pub fn new(append_timeout: Duration, rewrites: Vec<Vec<KeyValue>>) -> Self {
+        let (queued, rewrites) = (VecDeque::new(), rewrites.into());
+        Self { in_flight: None, queued, rewrites, is_refused: false, append_timeout }
     }
 
     pub fn queue(&mut self, records: Vec<R>) {
         self.queued.push_back(records);
     }
 
-    /// Sets the batches that rewrite legacy records. They take priority over queued records.
-    pub fn rewrite(&mut self, batches: Vec<Vec<KeyValue>>) {
-        self.rewritten = batches.into();
+    pub fn awaits(&self, ticket: Ticket) -> bool {
+        self.in_flight.as_ref().is_some_and(|append| append.ticket == ticket)
+    }
+
+    /// Returns whether an append is in flight.
+    pub fn is_busy(&self) -> bool {
+        self.in_flight.is_some()
+    }
+
+    pub fn has_queued(&self) -> bool {
+        !self.queued.is_empty()
+    }
+
+    pub fn has_rewrites(&self) -> bool {
+        !self.rewrites.is_empty()
     }
 
     /// Returns the time at which the append in flight times out.
     pub fn append_deadline(&self) -> Option<Monotonic> {
-        let waited_for = self.in_flight.as_ref().filter(|under_way| !under_way.is_given_up);
-        waited_for.map(|under_way| under_way.since + self.append_timeout)
+        let waited_for = self.in_flight.as_ref().filter(|append| !append.is_given_up);
+        waited_for.map(|append| append.since + self.append_timeout)
     }
 
     /// Marks the append in flight as timed out. New records are rejected until its outcome is known.
     pub fn give_up(&mut self) {
-        if let Some(under_way) = &mut self.in_flight {
-            under_way.is_given_up = true;
+        if let Some(append) = &mut self.in_flight {
+            append.is_given_up = true;
         }
+    }
+
+    pub fn has_given_up(&self) -> bool {
+        self.in_flight.as_ref().is_some_and(|append| append.is_given_up)
     }
 
     /// Returns whether records are queued behind an append that timed out.
     pub fn is_stuck(&self) -> bool {
-        !self.queued.is_empty() && self.in_flight.as_ref().is_some_and(|under_way| under_way.is_given_up)
+        self.has_queued() && self.has_given_up()
     }
 
-    /// Completes the append in flight as committed, and returns its content.
-    ///
-    /// # Errors
-    /// Fails if the append had timed out, because the state machine has already rolled it back.
-    pub fn complete(&mut self) -> Result<Appended<R>, Halt> {
-        let Some(PendingAppend { what, is_given_up, .. }) = self.in_flight.take() else {
-            return Ok(Appended::Records(Vec::new()));
-        };
+    /// Marks a batch, with the number of offsets that it takes, as the append in flight.
+    pub fn begin(&mut self, ticket: Ticket, (batch, count): (Appended<R>, u64), now: Monotonic) {
+        self.in_flight = Some(PendingAppend { ticket, batch, count, since: now, is_given_up: false });
+    }
+
+    /// Completes the append in flight as committed, and returns its content and its number of offsets. Returns `None`
+    /// if the append had timed out, because the state machine has already rolled it back.
+    pub fn complete(&mut self) -> Option<(Appended<R>, u64)> {
+        let PendingAppend { batch, count, is_given_up, .. } = self.in_flight.take()?;
         // A late snapshot part is harmless, because it contains no rolled-back changes.
-        if is_given_up && what != Appended::Snapshot {
-            return Err(Halt::Append(
-                "the write committed after it had timed out and been rolled back".into(),
-            ));
+        if is_given_up && batch != Appended::Snapshot {
+            return None;
         }
-        if what == Appended::Rewritten {
-            self.rewritten.pop_front();
+        if batch == Appended::Rewritten {
+            self.rewrites.pop_front();
         }
-        Ok(what)
+        Some((batch, count))
     }
 
     /// Completes the append in flight as rejected, and returns its content.
     pub fn reject(&mut self) -> Option<Appended<R>> {
-        self.in_flight.take().map(|under_way| under_way.what)
+        self.in_flight.take().map(|append| append.batch)
     }
 
     /// Returns whether a snapshot part may be appended next. All records in the legacy format must be rewritten first,
     /// because a leader that starts from the snapshot skips the older log and would never rewrite them.
     pub fn may_snapshot(&self) -> bool {
-        self.in_flight.is_none() && !self.is_refused && self.rewritten.is_empty()
-    }
-
-    /// Returns whether records are waiting to be appended.
-    pub fn has_queued(&self) -> bool {
-        !self.queued.is_empty()
-    }
-
-    /// Marks a snapshot part as the append in flight.
-    pub fn begin_snapshot(&mut self, now: Monotonic) {
-        self.in_flight = Some(PendingAppend { what: Appended::Snapshot, since: now, is_given_up: false });
+        !self.is_refused && !self.has_rewrites()
     }
 
     /// Records that an append succeeded. Returns true if the previous one had failed.
@@ -126,39 +134,28 @@ impl<R: PartialEq> Writer<R> {
         !core::mem::replace(&mut self.is_refused, true)
     }
 
-    /// Returns the next batch, unless one is in flight. Queued batches are combined up to `APPEND_BYTES`.
-    pub fn next(&mut self, now: Monotonic, encode: impl Fn(&R) -> KeyValue) -> Option<Vec<KeyValue>> {
-        if self.in_flight.is_some() {
-            return None;
-        }
+    /// Returns the next batch and its encoded records. Queued batches are combined up to `APPEND_BYTES`.
+    pub fn next<M: Machine<Record = R>>(&mut self, machine: &M) -> Option<(Appended<R>, Vec<EncodedRecord>)> {
         // After a rejection, the rewrite is retried only when new records are queued.
-        let is_due = !self.is_refused || !self.queued.is_empty();
-        let (what, encoded) = match self.rewritten.front().filter(|_| is_due) {
-            Some(batch) => (Appended::Rewritten, batch.clone()),
-            None => {
-                let (records, encoded) = self.take_queued(encode);
-                (Appended::Records(records), encoded)
-            }
-        };
-        if encoded.is_empty() {
-            return None;
+        if let Some(batch) = self.rewrites.front().filter(|_| !self.is_refused || self.has_queued()) {
+            return Some((Appended::Rewritten, batch.iter().cloned().map(Into::into).collect()));
         }
-        self.in_flight = Some(PendingAppend { what, since: now, is_given_up: false });
-        Some(encoded)
-    }
-
-    fn take_queued(&mut self, encode: impl Fn(&R) -> KeyValue) -> (Vec<R>, Vec<KeyValue>) {
         let (mut records, mut encoded, mut bytes) = (Vec::new(), Vec::new(), 0);
         while let Some(next) = self.queued.front() {
-            let next: Vec<KeyValue> = next.iter().map(&encode).collect();
-            bytes +=
-                next.iter().map(|(key, value)| key.len() + value.as_ref().map_or(0, Vec::len)).sum::<usize>();
-            if !encoded.is_empty() && bytes > APPEND_BYTES {
+            let before = encoded.len();
+            encoded.extend(next.iter().filter(|record| !M::is_summary(record)).map(|it| machine.encode(it)));
+            bytes += encoded[before..].iter().map(content_bytes).sum::<usize>();
+            if !records.is_empty() && bytes > APPEND_BYTES {
+                encoded.truncate(before);
                 break;
             }
-            encoded.extend(next);
             records.extend(self.queued.pop_front().into_iter().flatten());
         }
-        (records, encoded)
+        encoded.extend(records.last().filter(|last| M::is_summary(last)).map(|last| machine.encode(last)));
+        (!encoded.is_empty()).then_some((Appended::Records(records), encoded))
     }
+}
+
+fn content_bytes(record: &EncodedRecord) -> usize {
+    record.key.len() + record.value.as_ref().map_or(0, Vec::len)
 }

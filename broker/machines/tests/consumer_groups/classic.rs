@@ -377,7 +377,7 @@ fn resigning_fails_waiting_requests_with_not_coordinator() {
     world.commits = false;
     let commit_waits = world.ask(GroupRequest::OffsetCommit(commit(&second, generation, 0, 5)));
     let mut outputs = Vec::new();
-    world.groups.resign(&mut outputs);
+    world.groups.resign(raftline_machines::machine::Abort::Unknown, &mut outputs);
     world.perform(outputs);
     for request in [join_waits, commit_waits] {
         assert_eq!(world.take(request).map(|answer| code(&answer)), Some(16));

@@ -8,7 +8,8 @@ use raftline_machines::consumer_groups::types::{
     Joined, LeaveGroup, LeavingMember, MemberIdRule, OffsetCommit, OffsetFetch, SyncGroup, Synced,
     TopicPartition,
 };
-use raftline_machines::machine::{Expiry, Machine, StatePart, TopicSummary};
+use raftline_machines::machine::{Abort, Expiry, Machine, State, StatePart, TopicSummary};
+use raftline_proto::ids::Term;
 use raftline_proto::time::{Monotonic, Now, Timestamp};
 use raftline_shard::types::RequestId;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -41,7 +42,7 @@ impl World {
     pub fn new(config: GroupsConfig) -> Self {
         let now = Now { monotonic: Monotonic(1), wall: Timestamp(1_000_000_000_000) };
         let mut groups = Groups::new(config.clone());
-        groups.lead(now, &mut Vec::new());
+        groups.lead(now, Term(1), &mut Vec::new());
         Self {
             groups,
             config,
@@ -137,7 +138,7 @@ impl World {
         self.uncommitted.clear();
         self.batches.clear();
         let mut outputs = Vec::new();
-        self.groups.roll_back(self.now, &mut outputs);
+        self.groups.roll_back(self.now, Abort::Rejected, &mut outputs);
         self.take_outputs(outputs);
     }
 
@@ -159,7 +160,7 @@ impl World {
     /// the state.
     pub fn fail_over(&mut self) {
         let mut outputs = Vec::new();
-        self.groups.resign(&mut outputs);
+        self.groups.resign(Abort::Unknown, &mut outputs);
         self.uncommitted.clear();
         self.batches.clear();
         self.perform(outputs);
@@ -182,7 +183,8 @@ impl World {
         let (mut restored, mut place) = (Groups::new(self.config.clone()), None);
         let bytes_max = 1 + self.log.len() * 37 % 1500;
         loop {
-            let StatePart { state, records, next } = self.groups.snapshot(place.as_ref(), bytes_max);
+            let StatePart { state, records, next } =
+                self.groups.snapshot(place.as_ref(), bytes_max).expect("groups write snapshots");
             assert_eq!(restored.restore(&state), Ok(records));
             place = next;
             if place.is_none() {
@@ -196,7 +198,7 @@ impl World {
             let all = topics.into_iter().map(|(name, topic)| (name, Some(topic)));
             self.groups.topics_changed(self.now, all.collect(), &mut outputs);
         }
-        self.groups.lead(self.now, &mut outputs);
+        self.groups.lead(self.now, Term(1), &mut outputs);
         self.perform(outputs);
     }
 
@@ -228,6 +230,7 @@ impl World {
     fn take_outputs(&mut self, outputs: Vec<GroupOutput>) {
         for output in outputs {
             match output {
+                GroupOutput::RespondIfLeader { .. } => panic!("groups confirm their leader before a read"),
                 GroupOutput::Respond { request, answer } => {
                     let earlier = self.answers.insert(request, answer);
                     assert!(earlier.is_none(), "{request:?} was answered twice");

@@ -1,4 +1,4 @@
-//! Creates the clients and carries their traffic. Messages on a connection stay in order, and are lost if the node
+//! Carries the traffic of the clients. Messages on a connection stay in order, and are lost if the node
 //! dies.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -7,34 +7,25 @@ use std::time::Duration;
 
 use raftline_executor::payload::{OutReply, Payload};
 use raftline_proto::ids::{GroupId, Index, NodeId, Term, TopicId};
-use raftline_proto::metadata::BrokerRecord;
 use raftline_proto::producers::SEQUENCE_MAX;
 use raftline_proto::time::Monotonic;
 use raftline_shard::controller::internal_topics::GROUPS;
 use raftline_shard::image::{MetadataImage, Schemas, TopicImage};
 use raftline_shard::topic_configs::Cleanup;
+use raftline_shard::topic_configs::tables::is_table;
 use raftline_shard::types::{
     ControllerCommand, ControllerReply, Durability, Event, FetchError, FetchRequest, ProduceError,
     ProduceRequest, Reply, RequestId, ServedBy,
 };
 
-use super::group_coordinators::CoordinatorInput;
+use super::machines::MachineInput;
 use super::requests::{GroupCommit, Pending, RequestInfo, Requester, committed_by};
 use super::{Step, World};
-use crate::clients::admin::Admin;
-use crate::clients::consumer::{Consumer, RecordLifetime};
-use crate::clients::group_member::{Member, Protocol};
-use crate::clients::offset_prober::OffsetProber;
-use crate::clients::operator::Operator;
-use crate::clients::producer::{Producer, ProducerSettings};
-use crate::clients::reassigner::Reassigner;
-use crate::clients::record_deleter::RecordDeleter;
-use crate::clients::schema_registrar::Registrar;
-use crate::clients::topic_admin::{FIRST_EXTRA_TOPIC, TopicAdmin};
+use crate::clients::topic_admin::FIRST_EXTRA_TOPIC;
 use crate::clients::{Call, Client, ClientEnv, ClientOutput, Request, Response};
 use crate::facts::{Fact, Life};
 use crate::marks::Mark;
-use crate::plan::{Fault, Load, Plan};
+use crate::plan::{Load, Plan};
 use crate::random::Random;
 use crate::trace::Place;
 
@@ -44,15 +35,15 @@ pub(super) const REPORTER: usize = 1;
 
 /// All clients, their pending requests, and the latest metadata.
 pub struct ClientPool {
-    load: Load,
+    pub(super) load: Load,
     rng: Random,
     clients: Vec<Client>,
     /// The scheduled wake-up of each client.
     wakes: Vec<Option<Monotonic>>,
     /// The partitions that have clients.
-    served: Vec<GroupId>,
+    pub(super) served: Vec<GroupId>,
     /// The partitions that appeared in the metadata and have no clients yet.
-    found: Vec<(GroupId, TopicId, Cleanup)>,
+    pub(super) found: Vec<(GroupId, TopicId, Cleanup)>,
     /// The number of topics in the plan.
     topics: usize,
     /// The newest metadata that any node has published.
@@ -140,7 +131,9 @@ impl ClientPool {
             self.gone.extend(&gone);
             self.image = image.clone();
         }
-        let is_used = |topic: &&Arc<TopicImage>| topic.id < FIRST_EXTRA_TOPIC && topic.name != GROUPS.name;
+        let is_used = |topic: &&Arc<TopicImage>| {
+            topic.id < FIRST_EXTRA_TOPIC && topic.name != GROUPS.name && !is_table(&topic.configs)
+        };
         for topic in image.topics.iter().filter(is_used) {
             for partition in &topic.partitions {
                 let found = (partition.group, topic.id, Cleanup::of(&topic.configs));
@@ -172,79 +165,6 @@ impl ClientPool {
 }
 
 impl World {
-    /// Creates the clients that do not belong to a partition, starting with the one that registers brokers and topics.
-    pub(super) fn start_users(&mut self) {
-        let registrations: Vec<ControllerCommand> = self
-            .nodes
-            .values()
-            .map(|node| {
-                ControllerCommand::RegisterBroker(BrokerRecord {
-                    node: node.id,
-                    incarnation: node.incarnation,
-                    grpc_address: format!("10.0.0.{}:9192", node.id),
-                    rack: None,
-                    kafka: [].into(),
-                })
-            })
-            .collect();
-        let replication = self.plan.nodes.min(3);
-        let creations = self.plan.topics.iter().zip(1_u32..).map(|(partitions, number)| {
-            let segment = ("segment.bytes".to_owned(), self.plan.segment_bytes.to_string());
-            let upkeep = self.plan.upkeep.configs.get(number as usize - 1).into_iter().flatten();
-            let upkeep = upkeep.map(|(name, value)| ((*name).to_owned(), value.clone()));
-            ControllerCommand::CreateTopic {
-                id: TopicId(u128::from(number)),
-                name: format!("topic-{number}"),
-                partitions: Some(*partitions),
-                replication: Some(if number == 1 && self.plan.has(Fault::LostFounder) {
-                    1
-                } else {
-                    replication
-                }),
-                configs: upkeep.chain([segment]).collect(),
-                assignment: Vec::new(),
-            }
-        });
-        let grouping = self.plan.grouping;
-        let internal = grouping.map(|_| ControllerCommand::CreateTopic {
-            id: TopicId(1000),
-            name: GROUPS.name.to_owned(),
-            partitions: Some(1),
-            replication: Some(replication),
-            configs: GROUPS
-                .configs()
-                .into_iter()
-                .chain([("segment.bytes".to_owned(), self.plan.segment_bytes.to_string())])
-                .collect(),
-            assignment: Vec::new(),
-        });
-        // Test metadata recovery both with a recorded voter set and with the initial one.
-        let counted = (self.plan.has(Fault::LostBrokers) && self.plan.seed.is_multiple_of(2))
-            .then_some(ControllerCommand::SetVoterCount { wanted: 3 });
-        let commands: Vec<ControllerCommand> =
-            registrations.into_iter().chain(counted).chain(creations).chain(internal).collect();
-        self.add_client(Client::Admin(Admin::new(commands)));
-        self.add_client(Client::Admin(Admin::new([])));
-        if let Some(what) = self.plan.upkeep.meddling {
-            self.add_client(Client::TopicAdmin(TopicAdmin::new(what, replication)));
-        }
-        if let Some(pause) = self.plan.upkeep.registering {
-            for _ in 0..3 {
-                self.add_client(Client::Registrar(Registrar::new(pause)));
-            }
-        }
-        self.add_members();
-        if [Fault::LostDisk, Fault::LostMajority, Fault::LostBrokers, Fault::LostFounder]
-            .into_iter()
-            .any(|fault| self.plan.has(fault))
-        {
-            self.add_client(Client::Operator(Operator::default()));
-        }
-        if let Some(pause) = self.plan.upkeep.moving {
-            self.add_client(Client::Reassigner(Reassigner::new(&self.plan, pause)));
-        }
-    }
-
     /// Queues a command that a node sends to the controller, such as a damage report. It is retried until it is
     /// accepted.
     pub(super) fn report(&mut self, command: ControllerCommand) {
@@ -255,67 +175,12 @@ impl World {
         self.schedule_wake(REPORTER, at);
     }
 
-    fn add_members(&mut self) {
-        let Some(grouping) = self.plan.grouping else { return };
-        for name in 0..u64::from(grouping.members) {
-            for protocol in [Protocol::Classic, Protocol::Consumer] {
-                let member = Member::new(protocol, grouping, name, self.heap.now());
-                self.add_client(Client::Member(Box::new(member)));
-            }
-        }
-    }
-
-    fn add_client(&mut self, client: Client) {
+    pub(super) fn add_client(&mut self, client: Client) {
         let number = self.users.clients.len();
         self.users.clients.push(client);
         self.users.wakes.push(None);
         let at = self.heap.now() + self.users.delay();
         self.schedule_wake(number, at);
-    }
-
-    /// Creates the clients of newly discovered partitions.
-    pub(super) fn spawn_clients(&mut self) {
-        for (group, topic, cleanup) in std::mem::take(&mut self.users.found) {
-            self.users.served.push(group);
-            let (bytes, age_ms) = self.plan.upkeep.retention(topic);
-            let outlives = bytes.is_some() || age_ms.is_some();
-            if outlives {
-                self.judge.fact(&Fact::RetentionSet { group, bytes, age_ms });
-            }
-            let load = self.users.load;
-            let keys = cleanup.compacts().then_some(self.plan.upkeep.keys);
-            let erasures = self.plan.upkeep.erasures.filter(|_| cleanup == Cleanup::Delete);
-            for nth in 0..load.idempotent + load.plain {
-                let idempotent = nth < load.idempotent;
-                let durability = if idempotent || self.rng.coin() {
-                    Durability::Quorum
-                } else {
-                    let weaker = [Durability::Memory, Durability::Leader, Durability::None];
-                    *self.rng.pick(&weaker).expect("not empty")
-                };
-                let habits = ProducerSettings {
-                    name: self.users.clients.len() as u64,
-                    group,
-                    idempotent,
-                    durability,
-                    window: if idempotent { load.window } else { 1 },
-                    keys,
-                    records_max: load.records_max,
-                    value_bytes_max: load.value_bytes_max,
-                    pause: load.pause,
-                };
-                self.add_client(Client::Producer(Producer::new(habits, self.heap.now())));
-            }
-            for _ in 0..load.consumers {
-                let may_go = erasures.is_some() || outlives;
-                let lasting = if may_go { RecordLifetime::Deletable } else { RecordLifetime::Permanent };
-                self.add_client(Client::Consumer(Consumer::new(group, self.heap.now(), lasting)));
-            }
-            self.add_client(Client::OffsetProber(OffsetProber::new(group, load.pause * 2)));
-            if let Some(pause) = erasures {
-                self.add_client(Client::RecordDeleter(RecordDeleter::new(group, pause)));
-            }
-        }
     }
 
     /// Schedules a client's wake-up, unless an earlier one is scheduled.
@@ -388,7 +253,7 @@ impl World {
             self.send_back(client, to, tag, None);
             return;
         };
-        if matches!(ask, Request::Group(_)) && node.paused_until > now {
+        if matches!(ask, Request::Group(_) | Request::Table(_)) && node.paused_until > now {
             // Hold the request until the node resumes, and keep later ones behind it.
             let resumed =
                 self.users.arrival(node.paused_until, client, to, Direction::ToNode, Duration::ZERO);
@@ -447,6 +312,11 @@ impl World {
             Request::Transfer(group) => {
                 let event = Event::Transfer { request, group: Some(group), to: None };
                 (self.shard_of(group), RequestInfo::Other, event)
+            }
+            Request::Table(operation) => {
+                self.add_pending(request, asker(None), life, RequestInfo::Other);
+                self.ask_table(life, request, *operation);
+                return;
             }
             Request::Group(asked) => {
                 let commits = committed_by(&asked);
@@ -510,7 +380,7 @@ impl World {
                 let place = Place::at(life.node, *group);
                 let (digest, asker) = match pending.asker {
                     Requester::Client { number, .. } => (number as u64, format!("client {number}")),
-                    Requester::Coordinator { number, .. } => (number, "a group coordinator".to_owned()),
+                    Requester::Machine { number, .. } => (number, "a state machine".to_owned()),
                 };
                 let now = self.heap.now();
                 self.judge.trace.event(now, place, "refuse", digest, || format!("{asker}: {error:?}"));
@@ -564,11 +434,11 @@ impl World {
             Requester::Client { number, tag, .. } => {
                 self.send_back(number, life.node, tag, Some(Response::Shard(reply)));
             }
-            Requester::Coordinator { group, number } => {
-                // Simulate the scheduling delay of the coordinator's task.
+            Requester::Machine { group, number, ticket } => {
+                // Simulate the scheduling delay of the state machine's task.
                 let lag = self.rng.span(Duration::from_micros(5), Duration::from_micros(500));
-                let (at, brought) = (self.heap.now() + lag, CoordinatorInput::Reply(Box::new(reply)));
-                self.heap.push(at, Step::CoordinatorInput { life, group, number, brought });
+                let (at, input) = (self.heap.now() + lag, MachineInput::Reply(ticket, Box::new(reply)));
+                self.heap.push(at, Step::MachineInput { life, group, number, input });
             }
         }
     }

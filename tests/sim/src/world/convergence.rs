@@ -109,6 +109,7 @@ impl World {
         let took = self.heap.now().since(begun);
         self.check_idle();
         self.final_facts();
+        self.report_tables();
         took
     }
 
@@ -171,6 +172,7 @@ impl World {
                     return Some("the operator is not done".to_owned());
                 }
                 Client::Member(member) if !member.is_done() => return Some(member.describe()),
+                Client::TableUser(user) if user.unserved().is_some() => return user.unserved(),
                 Client::Registrar(registrar) => {
                     if let Some(missing) = registrar.missing(&self.users.image().schemas) {
                         return Some(missing);
@@ -178,6 +180,7 @@ impl World {
                 }
                 Client::Producer(_)
                 | Client::Member(_)
+                | Client::TableUser(_)
                 | Client::Admin(_)
                 | Client::RecordDeleter(_)
                 | Client::OffsetProber(_)
@@ -198,7 +201,10 @@ impl World {
         }
         let complaint =
             self.lagging_replica().or_else(|| self.unpreferred_leader()).or_else(|| self.log_mismatch());
-        complaint.or_else(|| self.undetected_corruption()).or_else(|| self.uncompacted())
+        complaint
+            .or_else(|| self.undetected_corruption())
+            .or_else(|| self.uncompacted())
+            .or_else(|| self.unsettled_table())
     }
 
     fn lagging_replica(&mut self) -> Option<String> {

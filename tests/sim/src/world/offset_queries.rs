@@ -41,7 +41,7 @@ impl World {
         reply: &OutReply,
     ) {
         let answer = match (query, reply) {
-            (_, OutReply::Shard(Reply::Assured(Ok(assurance)))) => {
+            (_, OutReply::Shard(Reply::Assured(Ok((assurance, end))))) => {
                 let Some(replica) = self.describe(life, self.shard_of(group), group) else { return };
                 match assurance {
                     Assurance::Lease => self.mark(Mark::LeaseRead),
@@ -50,7 +50,7 @@ impl World {
                     }
                     Assurance::ReadIndex => {}
                 }
-                QueryResult::End(replica.high_watermark)
+                QueryResult::End(*end)
             }
             (OffsetQuery::Earliest, OutReply::Shard(Reply::Offset(Ok(start)))) => QueryResult::Start(*start),
             (OffsetQuery::Latest, OutReply::Shard(Reply::Offset(Ok(end)))) => QueryResult::End(*end),

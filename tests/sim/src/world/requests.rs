@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftline_machines::consumer_groups::types::GroupRequest;
+use raftline_machines::runtime::Ticket;
 use raftline_proto::entry::BatchInfo;
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::time::Monotonic;
@@ -30,8 +31,8 @@ pub(super) enum Requester {
     /// A simulated client: its index, its correlation tag for the request, and the offset that the request commits, if
     /// any.
     Client { number: usize, tag: u64, commits: Option<GroupCommit> },
-    /// A consumer group coordinator. `number` is its instance id, and `group` is the Raft group of its partition.
-    Coordinator { group: GroupId, number: u64 },
+    /// A state machine. `number` is its instance id, and `group` is the Raft group of its partition.
+    Machine { group: GroupId, number: u64, ticket: Ticket },
 }
 
 /// The details of a request that the checkers need when it is answered.

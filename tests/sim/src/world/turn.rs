@@ -203,7 +203,7 @@ impl World {
                     format!("{role:?} in term {term}, leader {leader}")
                 });
                 self.note_role(life, group, role);
-                self.on_role_change(life, group, term, role);
+                self.on_role_change(life, group, (term, leader, role));
             }
             Out::Alarm(group, alarm) if self.is_of_torn_tail(life, group, &alarm) => {}
             Out::Alarm(group, alarm) => {

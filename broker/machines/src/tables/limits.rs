@@ -1,0 +1,65 @@
+//! Limits and timeouts of tables. `docs/tables.md` lists those that users can meet.
+
+use core::time::Duration;
+
+/// The largest request, as in etcd.
+pub const REQUEST_BYTES_MAX: usize = 1536 << 10;
+
+/// The most keys and values that one response may hold, with [`ENTRY_OVERHEAD_BYTES`] for each key.
+pub const RESPONSE_BYTES_MAX: u64 = 64 << 20;
+
+/// The most comparisons, and the most operations in each branch, of a transaction. As in etcd, a nested transaction may
+/// use what the enclosing ones leave.
+pub const TXN_OPERATIONS_MAX: usize = 128;
+
+/// The most comparisons and operations of a transaction together with all its nested transactions.
+pub const TXN_TOTAL_MAX: usize = 1024;
+
+/// The bytes that each key and each lease count beyond their content. It approximates the memory that they take.
+pub const ENTRY_OVERHEAD_BYTES: u64 = 100;
+
+/// The size limit of the records that one request writes, so that they fit one batch of 16 MiB with their headers.
+pub const CHANGE_BYTES_MAX: u64 = 10 << 20;
+
+/// The size limit of one lease's keys, without their values. Ending the lease then stays within [`CHANGE_BYTES_MAX`].
+pub const LEASE_KEY_BYTES_MAX: u64 = 8 << 20;
+
+/// The most answers that wait for a commit. Further writes are delayed by a retriable error.
+pub const HELD_ANSWERS_MAX: usize = 10_000;
+
+/// The most bytes of records that wait to be committed. Further writes are delayed by a retriable error.
+pub const PLANNED_BYTES_MAX: u64 = 32 << 20;
+
+/// The shortest time to live of a lease, in seconds. A shorter one is raised, so that a lease survives an election.
+pub const TTL_MIN: i64 = 2;
+
+/// The longest time to live of a lease, in seconds, as in etcd.
+pub const TTL_MAX: i64 = 9_000_000_000;
+
+/// The interval at which the leader logs the time that long leases have left. A new leader restarts each lease from that
+/// time, so frequent elections cannot keep a long lease alive forever.
+pub const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(300);
+
+/// The delay before the leader tries again to delete an expired lease.
+pub const EXPIRY_RETRY: Duration = Duration::from_millis(500);
+
+/// The most leases that expire in one step, so that requests are handled in between.
+pub const EXPIRIES_AT_ONCE: usize = 500;
+
+/// The most polls that wait for a change on one replica.
+pub const POLLS_MAX: usize = 200_000;
+
+/// The size at which a poll's answer ends after the current revision.
+pub const POLL_BYTES: u64 = 1 << 20;
+
+/// The number of changes after which a poll stops searching the history, so that requests are handled in between.
+pub const POLL_CHANGES_MAX: usize = 20_000;
+
+/// How long a leader waits for an append before it reports an unknown outcome.
+pub const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Returns the most memory for older versions: a quarter of the quota, but from 1 to 64 MiB.
+#[must_use]
+pub fn history_bytes_max(quota_bytes: u64) -> u64 {
+    (quota_bytes / 4).clamp(1 << 20, 64 << 20)
+}

@@ -1,0 +1,129 @@
+//! Key ranges, and the evaluation of a range request with etcd's rules for limits, filters and sorting.
+
+use super::TableError;
+use super::entry::Entry;
+use super::limits::RESPONSE_BYTES_MAX;
+use super::store::TableStore;
+use alloc::vec::Vec;
+use bytes::Bytes;
+use core::cmp::Ordering;
+use core::ops::{Bound, RangeBounds};
+use raftline_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
+use raftline_proto::etcdserverpb::{RangeRequest, RangeResponse};
+use raftline_proto::mvccpb::KeyValue;
+
+/// A range of keys in etcd's notation: an empty `end` selects one key, and a zero byte all keys from `key` on.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct KeyRange<'a> {
+    pub key: &'a [u8],
+    pub end: &'a [u8],
+}
+
+impl<'a> KeyRange<'a> {
+    pub fn bounds(self) -> (Bound<&'a [u8]>, Bound<&'a [u8]>) {
+        let end = match self.end {
+            [] => Bound::Included(self.key),
+            [0] => Bound::Unbounded,
+            end => Bound::Excluded(end.max(self.key)),
+        };
+        (Bound::Included(self.key), end)
+    }
+
+    pub fn contains(self, key: &[u8]) -> bool {
+        RangeBounds::<[u8]>::contains(&self.bounds(), key)
+    }
+}
+
+/// The bytes that a response may still grow by.
+#[derive(Debug)]
+pub(super) struct ResponseBudget(u64);
+
+impl ResponseBudget {
+    pub const fn new() -> Self {
+        Self(RESPONSE_BYTES_MAX)
+    }
+
+    /// Converts an entry for the response, with its value.
+    pub fn take(&mut self, entry: &Entry) -> Result<KeyValue, TableError> {
+        self.spend(entry.cost()).map(|()| entry.to_message())
+    }
+
+    fn spend(&mut self, bytes: u64) -> Result<(), TableError> {
+        self.0 = self.0.checked_sub(bytes).ok_or(TableError::ResponseTooLarge)?;
+        Ok(())
+    }
+}
+
+/// Answers a range request at `revision`. The response has no header.
+pub(super) fn read(
+    store: &TableStore,
+    request: &RangeRequest,
+    revision: i64,
+    budget: &mut ResponseBudget,
+) -> Result<RangeResponse, TableError> {
+    let mut entries = store.entries(KeyRange { key: &request.key, end: &request.range_end }, revision);
+    let limit = usize::try_from(request.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX);
+    let (target, order) = (request.sort_target(), request.sort_order());
+    let has_filters = filters(request) != [0; 4];
+    // Like etcd, a request without a sort order sorts only the first keys, even if it names another sort target.
+    let is_in_key_order = target == SortTarget::Key || (order == SortOrder::None && !has_filters);
+    let wanted = match (request.count_only, is_in_key_order) {
+        (true, _) => 0,
+        (false, true) => limit.saturating_add(1),
+        (false, false) => usize::MAX,
+    };
+    let is_reversed = target == SortTarget::Key && order == SortOrder::Descend;
+    let (mut found, mut count) = (Vec::new(), 0);
+    while found.len() < wanted
+        && let Some(entry) = if is_reversed { entries.next_back() } else { entries.next() }
+    {
+        count += 1;
+        if passes(request, entry) {
+            found.push(entry);
+        }
+    }
+    count += entries.count();
+    if target != SortTarget::Key {
+        found.sort_by(|left, right| match order {
+            SortOrder::Descend => compare(target, right, left),
+            SortOrder::None | SortOrder::Ascend => compare(target, left, right),
+        });
+    }
+    let more = found.len() > limit;
+    let convert = |entry: &Entry| {
+        if !request.keys_only {
+            return budget.take(entry);
+        }
+        budget.spend(entry.key_cost())?;
+        // etcd answers from its key index, which has no leases, unless it must sort by value.
+        let lease = if target == SortTarget::Value { entry.stamps().lease } else { 0 };
+        Ok(KeyValue { value: Bytes::new(), lease, ..entry.to_message() })
+    };
+    let kvs = found.into_iter().take(limit).map(convert).collect::<Result<_, _>>()?;
+    Ok(RangeResponse { header: None, kvs, more, count: i64::try_from(count).unwrap_or(i64::MAX) })
+}
+
+const fn filters(request: &RangeRequest) -> [i64; 4] {
+    [
+        request.min_mod_revision,
+        request.max_mod_revision,
+        request.min_create_revision,
+        request.max_create_revision,
+    ]
+}
+
+fn passes(request: &RangeRequest, entry: &Entry) -> bool {
+    let within = |revision, min, max| (min == 0 || revision >= min) && (max == 0 || revision <= max);
+    let ([mod_min, mod_max, created_min, created_max], stamps) = (filters(request), entry.stamps());
+    within(stamps.revision, mod_min, mod_max) && within(stamps.created, created_min, created_max)
+}
+
+fn compare(target: SortTarget, left: &Entry, right: &Entry) -> Ordering {
+    match target {
+        SortTarget::Key => left.key().cmp(right.key()),
+        SortTarget::Version => left.stamps().version.cmp(&right.stamps().version),
+        SortTarget::Create => left.stamps().created.cmp(&right.stamps().created),
+        SortTarget::Mod => left.revision().cmp(&right.revision()),
+        SortTarget::Value => left.value().cmp(right.value()),
+    }
+}

@@ -1,0 +1,58 @@
+//! The parts of a plan that concern state machines: consumer groups and tables.
+
+use std::time::Duration;
+
+use super::Plan;
+use crate::random::{Odds, Random};
+
+/// The settings of two consumer groups, one per protocol, that read the first topic.
+#[derive(Clone, Copy, Debug)]
+pub struct Grouping {
+    /// The number of members in each group.
+    pub members: u32,
+    /// The partition count of the topic.
+    pub partitions: i32,
+    /// The session timeout of a member.
+    pub session: Duration,
+    /// The mean pause between two requests of a member.
+    pub heartbeats: Duration,
+    /// The number of records that a group coordinator writes between two snapshots of its state.
+    pub snapshot_after: u64,
+}
+
+/// The settings of a table and its clients.
+#[derive(Clone, Copy, Debug)]
+pub struct TableLoad {
+    /// The highest number in a key's name.
+    pub keys: u64,
+    /// The mean pause between two requests of a client.
+    pub pause: Duration,
+    /// The table's `delete.retention.ms`.
+    pub tombstone_ms: u64,
+}
+
+impl Plan {
+    /// In some runs, adds consumer groups that read the first topic.
+    pub(super) fn draw_consumer_groups(&mut self, rng: &mut Random) {
+        if rng.hit(Odds::percent(25)) {
+            self.grouping = Some(Grouping {
+                members: u32::try_from(rng.between(1, 3)).expect("few"),
+                partitions: self.topics.first().map_or(1, |count| i32::try_from(*count).expect("few")),
+                session: (self.timings.heartbeat_timeout + self.timings.election_max) * 3,
+                heartbeats: self.load.pause,
+                snapshot_after: rng.between(5, 60),
+            });
+        }
+    }
+
+    /// In some runs, adds a table whose log is compacted often. The long runs check the growth of a fixed set of topics,
+    /// so they have none.
+    pub(super) fn draw_table(&mut self, rng: &mut Random) {
+        if !self.is_watched && rng.hit(Odds::percent(30)) {
+            let (keys, tombstone_ms) = (rng.between(1, 30), *rng.pick(&[0, 0, 300]).expect("not empty"));
+            self.upkeep.table = Some(TableLoad { keys, pause: self.load.pause, tombstone_ms });
+            let interval = rng.span(Duration::from_millis(100), Duration::from_millis(500));
+            self.timings.retention_interval = self.timings.retention_interval.min(interval);
+        }
+    }
+}
