@@ -133,7 +133,7 @@ async fn serve_connection(
         }
     };
     if let Err(error) = served {
-        tracing::debug!(client_address = from.map(tracing::field::display), %error, "an HTTP connection ended");
+        tracing::debug!(peer = from.map(tracing::field::display), %error, "an HTTP connection ended");
     }
 }
 

@@ -85,13 +85,12 @@ pub(crate) async fn serve(listener: Arc<ListenerState>, connection: Connection) 
     match ended {
         Ok(()) | Err(CloseReason::Stopping | CloseReason::WrongProtocol | CloseReason::Unauthenticated) => {}
         Err(CloseReason::Gone(error)) => {
-            tracing::debug!(client_address = address.map(tracing::field::display), %error, "Kafka connection lost")
+            tracing::debug!(peer = address.map(tracing::field::display), %error, "Kafka connection lost")
         }
         Err(CloseReason::Refused(why)) => {
             if let Some(left_out) = listener.log_limit.admit(listener.broker.clock.monotonic()) {
                 let left_out = (left_out > 0).then_some(left_out);
-                tracing::warn!(client_address = address.map(tracing::field::display), cause = %why,
-                    similar_lines_suppressed = left_out, "Kafka connection closed");
+                tracing::warn!(peer = address.map(tracing::field::display), %why, left_out, "Kafka connection closed");
             }
         }
         Err(CloseReason::Unacknowledged(why)) => {
@@ -99,8 +98,7 @@ pub(crate) async fn serve(listener: Arc<ListenerState>, connection: Connection) 
                 let left_out = (left_out > 0).then_some(left_out);
                 let failed = "Kafka connection closed, because that is the only way to tell the client \
                      that a produce with acks=0 failed";
-                tracing::info!(client_address = address.map(tracing::field::display), cause = %why,
-                    similar_lines_suppressed = left_out, "{failed}");
+                tracing::info!(peer = address.map(tracing::field::display), %why, left_out, "{failed}");
             }
         }
     }

@@ -34,11 +34,7 @@ use raftline_shard::controller::internal_topics;
 pub(crate) fn warn_of_transactions(listener: &ListenerState, call: &Call) {
     let client = &*call.context.client_id;
     if listener.transactional.admit(client, listener.broker.clock.monotonic()) {
-        tracing::warn!(
-            client_address = call.context.address.map(tracing::field::display),
-            client,
-            "{NO_TRANSACTIONS}"
-        );
+        tracing::warn!(peer = call.context.address.map(tracing::field::display), client, "{NO_TRANSACTIONS}");
     }
 }
 
@@ -391,8 +387,11 @@ fn done(answer: Result<GroupResponse, GroupError>) -> i16 {
 
 /// Logs a response of the wrong type, which is a bug in the coordinator, and returns a retriable code.
 pub(crate) fn unexpected(found: &GroupResponse) -> i16 {
-    tracing::error!(response = ?found, "a request failed, because the group coordinator returned an \
-        unexpected response. This is a bug in Raftline: please report it");
+    tracing::error!(
+        ?found,
+        "a request failed, because the group coordinator returned an \
+        unexpected response. This is a bug in Raftline: please report it"
+    );
     ErrorCode::CoordinatorNotAvailable.code()
 }
 

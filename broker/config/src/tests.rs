@@ -225,7 +225,7 @@ fn kafka_listener_errors_describe_the_expected_values() {
         (&["--kafka", "OUT=SASL_SSL://a:1"], "give --tls-cert"),
         (&["--kafka", "SSL=a:1"], "give --tls-cert"),
         (&["--kafka", "grpc=b:1"], "GRPC is reserved"),
-        (&["--kafka", "INSIDE://a:1"], "here INSIDE=a:1"),
+        (&["--kafka", "INSIDE://a:1"], "expected INSIDE=a:1"),
         (&["--kafka", "=a:1"], "a listener's name of 1 to 64"),
         (&["--kafka", "A=a:1,a=b:1"], "a different name and a different address for each listener"),
         (&["--kafka", "A=a:1,B=a:1"], "a different name and a different address for each listener"),

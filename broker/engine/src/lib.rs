@@ -133,7 +133,7 @@ impl Engine {
         };
         let capacity = capacity::of_this_process(&data_dir)?;
         tracing::info!(
-            max_replicas = capacity.replicas,
+            replicas = capacity.replicas, bound = %capacity.bound,
             "this broker can hold at most {} replicas, limited by {}",
             capacity.replicas,
             capacity.bound

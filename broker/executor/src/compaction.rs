@@ -221,7 +221,7 @@ impl<D: Disk> Executor<D> {
                 self.garbage.old_files.extend(made.into_files());
                 let Running { rule, .. } = running;
                 if (facts.clean_through, facts.tombstones_before) >= (rule.through, rule.tombstones_before) {
-                    tracing::debug!(partition = self.logs.name_of(group), result = ?facts, "log compacted");
+                    tracing::debug!(partition = self.logs.name_of(group), ?facts, "log compacted");
                     answers.push(Event::Compacted { group, rule });
                 } else {
                     // The log was trimmed or reset while the job ran.

@@ -142,13 +142,13 @@ impl<D: Disk> Executor<D> {
                 let (partition, last) = (self.logs.name_of(group), log.last());
                 if recovery.bytes_cut > 0 {
                     tracing::warn!(
-                        partition, dir = %dir.display(), last_index = %last.index, truncated_bytes = recovery.bytes_cut,
+                        partition, dir = %dir.display(), %last, bytes_cut = recovery.bytes_cut,
                         "log recovered: incomplete data at its end (a torn tail) was truncated. This is \
                          expected after a crash or power cut that interrupted a write, and needs no action"
                     );
                 } else if recovery.bytes_settled > 0 {
                     let bytes_settled = recovery.bytes_settled;
-                    tracing::info!(partition, last_index = %last.index, fsynced_bytes = bytes_settled,
+                    tracing::info!(partition, %last, bytes_settled,
                         "log recovered: fsynced its newest data, which may not have reached the disk \
                          before the broker stopped");
                 }
@@ -221,7 +221,7 @@ impl<D: Disk> Executor<D> {
     fn warn_of_shortage(&self, first: GroupId, logs: usize, now: Monotonic) {
         if self.shortages.may_warn(now) {
             let first = self.logs.name_of(first);
-            tracing::warn!(first_partition = %first, waiting_logs = logs,
+            tracing::warn!(%first, logs,
                 "logs cannot be opened because no file descriptor is available: raise the limit (ulimit -n) \
                  and restart the broker");
         }
@@ -362,16 +362,16 @@ impl<D: Disk> OpenJob<D> {
             && let Ok(files) = quarantine_strays(&disk, &dir, group)
             && !files.is_empty()
         {
-            tracing::warn!(raft_group = %group, ?files,
+            tracing::warn!(%group, ?files,
                 "moved aside files in the log's directory that do not belong to the log. The broker now \
                  tries to open the log without them");
             result = open();
         }
         for _ in 0..MENDED_MAX {
-            let Err(OpenError::Corrupt { file, reason, .. }) = &result else { break };
+            let Err(error @ OpenError::Corrupt { .. }) = &result else { break };
             let Ok(Some(mended)) = repair_with_snapshot(&disk, &dir, group, committed) else { break };
             tracing::warn!(
-                raft_group = %group, file = %file.display(), cause = %reason,
+                %group, %error,
                 "dropped a corrupt part of the log ({mended}); nothing is lost, because the rest of the log \
                  holds the same information. Check the disk"
             );

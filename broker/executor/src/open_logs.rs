@@ -212,7 +212,7 @@ impl<D: Disk> OpenLogs<D> {
         match open.log.write() {
             Ok(()) => {
                 if std::mem::take(&mut open.full) {
-                    tracing::info!(partition = (self.names)(group), last_index = %open.log.last().index,
+                    tracing::info!(partition = (self.names)(group), last = %open.log.last(),
                         "appends succeed again after an earlier write error");
                 }
             }
@@ -222,7 +222,7 @@ impl<D: Disk> OpenLogs<D> {
                     group == GroupId::COORDINATOR && source.kind() == io::ErrorKind::StorageFull;
                 // Log only the first failure, because a leader retries several times a second.
                 if !std::mem::replace(&mut open.full, true) {
-                    tracing::warn!(partition = (self.names)(group), last_index = %last.index, error = %source,
+                    tracing::warn!(partition = (self.names)(group), %last, error = %source,
                         "failed to append to the log: check the disk and its free space. This replica \
                          stores no new records until a retry succeeds");
                 }
@@ -311,8 +311,7 @@ impl<D: Disk> Executor<D> {
                 if open.log.has_pending_segment() {
                     let last = open.log.last();
                     tracing::warn!(
-                        partition = self.logs.name_of(group),
-                        last_index = %last.index,
+                        partition = self.logs.name_of(group), %last,
                         "the log was truncated, and accepts no entries until there is disk space for a new \
                          segment: free some disk space"
                     );

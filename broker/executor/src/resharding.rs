@@ -61,11 +61,7 @@ impl<D: Disk> Resharding<'_, D> {
                 Ok(generations) => {
                     promise(generations.clone(), old_shards.state.recorded)?;
                     settle(self.disk, self.data_dir, &generations)?;
-                    tracing::info!(
-                        previous_shards = before,
-                        shards = wanted,
-                        "the number of shards has changed"
-                    );
+                    tracing::info!(before, shards = wanted, "the number of shards has changed");
                     return Ok(wanted);
                 }
                 // Only a running broker can free disk space.
@@ -78,7 +74,7 @@ impl<D: Disk> Resharding<'_, D> {
         };
         tracing::warn!(
             shards = before,
-            requested_shards = wanted,
+            wanted,
             "the new --shards value (the number of partition threads) was not applied, because {obstacle}. \
              The number of shards stays unchanged until the next start"
         );

@@ -219,7 +219,7 @@ pub(crate) fn torn_logs<D: Disk>(replayed: Replayed, state: &StateFile<D>) -> BT
     let Replayed { is_torn, missing_groups: mut homeless, .. } = replayed;
     homeless.retain(|group| state.get(*group).floor > Position::ZERO);
     if !homeless.is_empty() {
-        tracing::warn!(raft_groups = ?homeless, "the log directories of some replicas are missing, so the \
+        tracing::warn!(groups = ?homeless, "the log directories of some replicas are missing, so the \
             latest writes to them could not be recovered from the write-ahead journal. After a power cut, \
             putting the directories back does not bring those writes back on this broker");
     }

@@ -64,8 +64,8 @@ impl Incoming {
             if self.refused.is_multiple_of(LOG_EVERY) {
                 let from = stream.peer_addr().map(|address| address.to_string()).unwrap_or_default();
                 tracing::warn!(
-                    client_address = from,
-                    refused_connections = self.refused + 1,
+                    from,
+                    refused = self.refused + 1,
                     "too many connections: new ones are closed. Close idle clients, or raise \
                      --max-connections"
                 );

@@ -167,11 +167,7 @@ impl ListenerHints {
     fn warn(&self, lines: &LogLimit, from: Option<SocketAddr>, why: &str) {
         if let Some(left_out) = lines.admit(self.clock.monotonic()) {
             let left_out = (left_out > 0).then_some(left_out);
-            tracing::warn!(
-                client_address = from.map(tracing::field::display),
-                similar_lines_suppressed = left_out,
-                "{why}"
-            );
+            tracing::warn!(peer = from.map(tracing::field::display), left_out, "{why}");
         }
     }
 }

@@ -142,7 +142,7 @@ fn raise_descriptor_limit() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let limit = getrlimit(Resource::Nofile);
     if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }) {
-        tracing::warn!(%error, soft_limit = limit.current, hard_limit = limit.maximum, "failed to raise the \
+        tracing::warn!(%error, soft = limit.current, hard = limit.maximum, "failed to raise the \
             file descriptor limit, so the broker can hold fewer partitions and connections. If it needs \
             more, raise the limit yourself (ulimit -n)");
     }

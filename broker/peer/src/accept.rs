@@ -187,9 +187,9 @@ impl PeerService {
         let address = address.map(|address| address.to_string()).unwrap_or_default();
         if refusal.reason() == RefusalReason::UnknownNode {
             // Only a warning, since every joining broker is briefly unknown.
-            tracing::warn!(remote_address = %address, "{}", refusal.message);
+            tracing::warn!(%address, reason = %refusal.message, "refused a connection from another broker");
         } else {
-            tracing::error!(remote_address = %address, "{}", refusal.message);
+            tracing::error!(%address, reason = %refusal.message, "refused a connection from another broker");
         }
     }
 
@@ -296,7 +296,7 @@ impl InboundConnection {
                 ConnectionClass::Bulk => "replication",
                 ConnectionClass::Control => "votes and heartbeats",
             };
-            tracing::error!(broker = %peer, connection = class, "{message}");
+            tracing::error!(%peer, class, reason = %why, "{message}");
             let refusal = Refusal { reason: RefusalReason::Malformed.into(), message };
             drop(self.verdicts.try_send(PeerVerdict { verdict: Some(Verdict::Refusal(refusal)) }));
         }
@@ -339,7 +339,7 @@ async fn receive(
                         service.view.drops.count_damaged();
                         let reason = malformed.to_string();
                         if dropped.admit(&reason, service.clock.monotonic()) {
-                            tracing::warn!(broker = %remote.node, %reason, "dropped invalid log entries from \
+                            tracing::warn!(peer = %remote.node, %reason, "dropped invalid log entries from \
                                 broker {}, which will send them again. If this repeats, check the network \
                                 and the memory of both machines", remote.node);
                         }
@@ -352,8 +352,8 @@ async fn receive(
                         );
                         if dropped.admit(&reason, service.clock.monotonic()) {
                             tracing::error!(
-                                partition = service.view.name_of(group),
-                                "replica closed: it is offline on this broker, because {reason}"
+                                partition = service.view.name_of(group), %reason,
+                                "replica closed: it is offline on this broker, because it received an entry that it cannot decode"
                             );
                         }
                         service.view.set_failed(group, reason.clone());

@@ -194,8 +194,7 @@ impl Dialler {
         self.logged = KeyedLogLimit::new(limits::PEER_LOG_INTERVAL);
         self.reach = Reach::Reached;
         tracing::info!(
-            broker = %self.peer, address = %self.address, data_dir_id = %control.remote.incarnation,
-            process_run_id = %control.remote.boot, protocol_version = control.remote.protocol,
+            peer = %self.peer, address = %self.address, incarnation = %control.remote.incarnation, boot = %control.remote.boot, protocol = control.remote.protocol,
             "connected to broker {}", self.peer
         );
         tokio::select! {
@@ -297,7 +296,7 @@ impl Dialler {
         let now = self.clock.monotonic();
         let is_starting = now.since(self.began) < limits::PEER_START_GRACE;
         if matches!(ended, LinkFailure::NotReached { .. }) && self.reach == Reach::Never && is_starting {
-            tracing::debug!(broker = %peer, %address, error = %text, "broker {peer} is not reachable yet");
+            tracing::debug!(%peer, %address, error = %text, "broker {peer} is not reachable yet");
             return;
         }
         if !self.logged.admit(&text, now) {
@@ -313,25 +312,25 @@ impl Dialler {
                         "that the address is its gRPC listener, and that its version and --peer-tls match"
                     }
                 };
-                tracing::warn!(broker = %peer, %address, error = %text, "broker {peer} cannot be reached: retrying. \
+                tracing::warn!(%peer, %address, error = %text, "broker {peer} cannot be reached: retrying. \
                     If this persists, check {check}");
                 self.reach = Reach::Missed;
             }
             LinkFailure::NotReached { .. } => {
-                tracing::debug!(broker = %peer, %address, error = %text, "broker {peer} cannot be reached");
+                tracing::debug!(%peer, %address, error = %text, "broker {peer} cannot be reached");
             }
             // If the rejection persists, this broker stops and logs the reason.
             LinkFailure::Refused(refusal) if refusal.reason() == RefusalReason::UnknownNode => {
-                tracing::warn!(broker = %peer, %address, "{text}")
+                tracing::warn!(%peer, %address, reason = %text, "broker {peer} refused the connection")
             }
             LinkFailure::Refused(_) => {
-                tracing::error!(broker = %peer, %address, "{text}")
+                tracing::error!(%peer, %address, reason = %text, "broker {peer} refused the connection")
             }
             LinkFailure::PeerRejected(_) => {
-                tracing::error!(broker = %peer, %address, "this broker refuses to connect to broker {peer}: {text}")
+                tracing::error!(%peer, %address, reason = %text, "this broker refuses to connect to broker {peer}")
             }
             LinkFailure::Broke(_) => {
-                tracing::info!(broker = %peer, %address, error = %text, "lost the connection to broker {peer}: \
+                tracing::info!(%peer, %address, error = %text, "lost the connection to broker {peer}: \
                     reconnecting")
             }
         }

@@ -191,7 +191,7 @@ impl Local {
         match self.identity.check_peer(from, found, start) {
             Ok(PeerDiskStatus::Known) => {}
             Ok(PeerDiskStatus::First) => {
-                tracing::info!(broker = %from, data_dir_id = %found, "first contact with broker {from}: \
+                tracing::info!(peer = %from, incarnation = %found, "first contact with broker {from}: \
                     saved the id of its data directory")
             }
             Ok(PeerDiskStatus::Other { known }) => {
@@ -268,7 +268,7 @@ impl Local {
         match self.identity.check_peer(node, found, start) {
             Ok(PeerDiskStatus::Known) => {}
             Ok(PeerDiskStatus::First) => {
-                tracing::info!(broker = %node, data_dir_id = %found, "first contact with broker {node}: \
+                tracing::info!(peer = %node, incarnation = %found, "first contact with broker {node}: \
                     saved the id of its data directory")
             }
             Ok(PeerDiskStatus::Other { known }) => return Err(other_disk(node, known, found)),

@@ -86,8 +86,7 @@ impl CopyChecks {
                     // Moves have to keep working during a rolling upgrade.
                     Err(why) if why == OTHER_VERSION => {
                         tracing::warn!(
-                        broker = %node,
-                            partition = self.view.name_of(group),
+                        %node, partition = self.view.name_of(group),
                             "broker {node} runs a version that is too old to verify its replica's \
                              checksums: the reassignment continues without that check"
                         );

@@ -35,16 +35,16 @@ async fn deliver(cluster: Arc<Cluster>, report: ControllerCommand) {
             Ok(_) => return,
             Err(refused) if refused.is_retriable() => {
                 tracing::debug!(
-                    cause = refused.text,
-                    update = ?report,
+                    why = refused.text,
+                    ?report,
                     "a partition's status update has not reached the controller yet: retrying"
                 );
                 tokio::time::sleep(RETRY_WAIT).await;
             }
             Err(refused) => {
                 tracing::warn!(
-                    cause = refused.text,
-                    update = ?report,
+                    why = refused.text,
+                    ?report,
                     "the controller rejected a partition's status update from this broker, and the update \
                      is not sent again. If a reassignment or replica repair stalls, run `raftline cluster \
                      health`"

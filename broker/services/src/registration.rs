@@ -49,7 +49,7 @@ pub async fn register(cluster: &Cluster, addresses: &Addresses) -> String {
                 "registered with the controller"
             ),
             Err(refused) if refused.is_retriable() => {
-                tracing::debug!(cause = refused.text, "this broker is not registered yet: retrying")
+                tracing::debug!(why = refused.text, "this broker is not registered yet: retrying")
             }
             Err(refused) => return refused.text,
         }

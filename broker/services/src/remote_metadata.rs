@@ -45,7 +45,7 @@ async fn read(forwarder: &Forwarder) -> Option<(Index, Vec<SnapshotPart>)> {
         failed => {
             forwarder.forget(node);
             let status = failed.and_then(Result::err);
-            tracing::debug!(broker = %node, ?status, "the controller did not return its metadata");
+            tracing::debug!(%node, ?status, "the controller did not return its metadata");
             None
         }
     }

@@ -69,8 +69,7 @@ impl<J: Send + 'static> ThreadPool<J> {
         while state.idle < state.jobs.len() && state.threads.len() < self.shared.threads_max {
             if let Err(error) = self.shared.start_thread(&mut state) {
                 tracing::warn!(
-                    pool = self.shared.name,
-                    %error,
+                    name = self.shared.name, %error,
                     "failed to add a thread to a thread pool: the pool continues with its existing threads"
                 );
                 break;

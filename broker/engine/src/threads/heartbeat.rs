@@ -70,7 +70,7 @@ impl HeartbeatSender {
     pub fn send(&self, news: HeartbeatEvent) {
         if let Err(TrySendError::Full(news)) = self.0.try_send(news) {
             tracing::warn!(
-                update = ?news,
+                ?news,
                 "this broker is processing heartbeats too slowly, and skipped a status update. If this \
                  repeats, check whether the broker is short of CPU time"
             );
@@ -260,19 +260,19 @@ impl<S: PeerSender> HeartbeatThread<S> {
                 log_own(&self.logged_condition, condition)
             }
             LivenessChange::Condition(Condition { stopping: true, .. }) => {
-                tracing::info!(broker = %peer, "broker {peer} is stopping")
+                tracing::info!(%peer, "broker {peer} is stopping")
             }
-            LivenessChange::Up => tracing::info!(broker = %peer, "broker {peer} is up"),
+            LivenessChange::Up => tracing::info!(%peer, "broker {peer} is up"),
             LivenessChange::Down => {
-                tracing::warn!(broker = %peer, "broker {peer} is down: it does not answer. The \
+                tracing::warn!(%peer, "broker {peer} is down: it does not answer. The \
                 partitions that it led elect new leaders if they still have a majority. Check that broker \
                 and the network")
             }
-            LivenessChange::Reset => tracing::info!(broker = %peer, "broker {peer} restarted or reconnected"),
+            LivenessChange::Reset => tracing::info!(%peer, "broker {peer} restarted or reconnected"),
             LivenessChange::Condition(Condition { stuck, full, slow, clock_off, .. })
                 if stuck.is_empty() && !full && !slow && !clock_off =>
             {
-                tracing::info!(broker = %peer, "broker {peer} is healthy");
+                tracing::info!(%peer, "broker {peer} is healthy");
             }
             LivenessChange::Condition(Condition { stuck, full, slow, clock_off, .. }) => {
                 let ills = [
@@ -283,7 +283,7 @@ impl<S: PeerSender> HeartbeatThread<S> {
                     clock_off.then_some("its clock jumped or differs from the other brokers' clocks"),
                 ];
                 let ills: Vec<&str> = ills.into_iter().flatten().collect();
-                tracing::warn!(broker = %peer, "broker {peer} is unhealthy: {}", ills.join("; "));
+                tracing::warn!(%peer, "broker {peer} is unhealthy: {}", ills.join("; "));
             }
         }
     }

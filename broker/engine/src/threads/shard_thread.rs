@@ -515,8 +515,7 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
 
     fn segments_installed(&mut self, group: GroupId, through: Index) {
         tracing::info!(
-            partition = self.links.view.name_of(group),
-            last_index = %through,
+            partition = self.links.view.name_of(group), %through,
             "the replica copied the leader's segment files to catch up"
         );
     }
@@ -548,7 +547,7 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
     }
 
     fn in_sync(&mut self, group: GroupId, term: Term, nodes: Vec<NodeId>) {
-        tracing::debug!(partition = self.links.view.name_of(group), %term, in_sync = ?nodes,
+        tracing::debug!(partition = self.links.view.name_of(group), %term, ?nodes,
             "the in-sync replicas changed");
         self.links.view.set_in_sync(group, term, nodes);
         self.leaders_changed = true;
@@ -568,7 +567,7 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
         let partition = self.links.view.name_of(group);
         match reason {
             Some(reason) => {
-                tracing::info!(partition, from_offset = %from, new_start_offset = %up_to, bytes, %reason,
+                tracing::info!(partition, %from, %up_to, bytes, %reason,
                     "deleted old records")
             }
             None => tracing::info!(partition, bytes, "deleted old log entries that a snapshot has replaced"),
@@ -577,7 +576,7 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
 
     fn group_deleted(&mut self, group: GroupId) {
         // The topic's name is gone by now. It was logged when the topic was deleted.
-        tracing::debug!(raft_group = %group, "replica deleted with its topic");
+        tracing::debug!(%group, "replica deleted with its topic");
         self.links.view.remove_group(group);
         self.links.view.counts.leaderless.lock().remove(&group);
         self.links.view.counts.set_behind(group, Vec::new());

@@ -207,7 +207,7 @@ impl TurnReplies {
                 Some(sink) => sink.send(reply),
                 // The shard was stuck, and the request has already received an error.
                 None => tracing::debug!(
-                    request_id = request.0,
+                    request = request.0,
                     ?reply,
                     "dropped a second reply to a request that was already answered"
                 ),

@@ -242,11 +242,7 @@ async fn fetch_members(config: &Config, identity: &Identity, peers: &Peers) -> R
             };
             // Log each reason only once.
             if told.insert(address, why.clone()).as_ref() != Some(&why) {
-                tracing::warn!(
-                    address,
-                    cause = why,
-                    "cannot join through the broker at {address} yet: retrying"
-                );
+                tracing::warn!(address, why, "cannot join through the broker at {address} yet: retrying");
             }
         }
         tokio::time::sleep(RETRY_INTERVAL).await;

@@ -168,7 +168,7 @@ fn log_progress(shard: u32, unknown: Option<&Unknown>) {
     match unknown {
         Some(Unknown::Terms(groups)) => tracing::warn!(
             shard,
-            offline_replicas = groups.len(),
+            replicas = groups.len(),
             "readmitted to the cluster: this broker rebuilt its lost Raft terms and votes, except for some \
              replicas, which stay offline until more of the other brokers respond. `raftline cluster health` lists \
              those replicas"
