@@ -16,8 +16,7 @@ pub(crate) async fn delete_records(
 ) -> Result<DeleteRecordsReply, Error> {
     let place = PartitionName { topic: &request.topic, partition: request.partition };
     let topic = find_topic(broker, place.topic)?;
-    let writable = Writable::of(&topic)
-        .ok_or_else(|| errors::internal_topic(place.topic, "only brokers can write to it"))?;
+    let writable = Writable::of(&topic).map_err(errors::read_only)?;
     let (group, up_to) = (hosted_group(broker, &topic, place)?, DeleteUpTo::Offset(Offset(request.up_to)));
     let deadline = broker.clock.no_later_than(deadline, limits::PRODUCE_TIMEOUT);
     let deleted = broker.partitions.delete_records(writable, group, up_to, deadline).await;

@@ -115,6 +115,11 @@ pub(crate) fn internal_topic(name: &str, reason: &'static str) -> Error {
     controller_error(ControllerError::InternalTopic { name: name.to_owned(), reason })
 }
 
+/// Builds the error for a write to an internal topic or a table. Both have the same error code.
+pub(crate) fn read_only(message: String) -> Error {
+    Error { message, ..internal_topic("", "") }
+}
+
 pub(crate) fn unknown_partition(place: PartitionName<'_>, partitions: usize) -> Error {
     error(
         ErrorCode::UnknownTopicOrPartition,

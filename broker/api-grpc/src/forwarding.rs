@@ -2,6 +2,7 @@
 //! authorised.
 
 use crate::limits::ENDS_MAX;
+use crate::{ReplyStream, machine_calls};
 use raftline_machines::consumer_groups::types::{GroupError, ListGroups};
 use raftline_peer::{controller_requests, forwarding, group_requests};
 use raftline_proto::ids::{GroupId, Index, NodeId};
@@ -10,8 +11,9 @@ use raftline_proto::peer::read_ends_reply::End;
 use raftline_proto::peer::{
     AppendAuditReply, AppendAuditRequest, ConsumerGroupReply, ConsumerGroupRequest, DescribeMembersReply,
     DescribeMembersRequest, Electorate, EntryId, InspectReply, InspectRequest, ListConsumerGroupsReply,
-    ListConsumerGroupsRequest, MetadataPart, ReadEndsReply, ReadEndsRequest, ReadMetadataRequest,
-    ReadTermsReply, ReadTermsRequest, TransferLeadershipReply, TransferLeadershipRequest,
+    ListConsumerGroupsRequest, MachineCalls, MachineReplies, MetadataPart, ReadEndsReply, ReadEndsRequest,
+    ReadMetadataRequest, ReadTermsReply, ReadTermsRequest, TransferLeadershipReply,
+    TransferLeadershipRequest,
 };
 use raftline_services::audit::{self, changes};
 use raftline_services::broker::Broker;
@@ -22,7 +24,7 @@ use raftline_shard::limits::MOVES_LEVEL;
 use raftline_shard::types::{ControllerCommand, ControllerReply};
 use std::sync::Arc;
 use tokio_stream::Iter;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, Streaming};
 
 /// The `Forwarding` service. tonic clones it for every connection.
 #[derive(Clone)]
@@ -38,6 +40,15 @@ impl ForwardingService {
 #[tonic::async_trait]
 impl Forwarding for ForwardingService {
     type ReadMetadataStream = Iter<std::vec::IntoIter<Result<MetadataPart, Status>>>;
+
+    type AskMachinesStream = ReplyStream<MachineReplies>;
+
+    async fn ask_machines(
+        &self,
+        request: Request<Streaming<MachineCalls>>,
+    ) -> Result<Response<Self::AskMachinesStream>, Status> {
+        Ok(Response::new(machine_calls::replies(Arc::clone(&self.0), request.into_inner())))
+    }
 
     async fn ask_consumer_group(
         &self,

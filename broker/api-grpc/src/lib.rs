@@ -3,13 +3,14 @@
 //!
 //! In reading order: this file (the service and shared helpers), `middleware` (the checks before every request), `login`,
 //! `permissions`, `errors`, `produce`, `fetch` with `fetch_body`, `metadata`, `admin` (controller commands), `groups`
-//! (consumer groups), `schemas`, `access`, `status`, `health`.
+//! (consumer groups), `schemas`, `access`, `status`, `health`, and `etcd` (etcd's API, for tables).
 
 mod access;
 mod admin;
 mod consistency;
 mod deletion;
 pub(crate) mod errors;
+pub mod etcd;
 mod fetch;
 mod fetch_body;
 pub mod forwarding;
@@ -17,6 +18,7 @@ mod groups;
 mod health;
 mod limits;
 mod login;
+mod machine_calls;
 mod message_reader;
 mod metadata;
 pub mod middleware;

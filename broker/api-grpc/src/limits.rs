@@ -47,3 +47,24 @@ pub const GRPC_MEMORY_WAIT: Duration = Duration::from_secs(10);
 /// The maximum size of a gRPC request that the broker must decode before it can check the client's permissions. Produce
 /// requests are exempt. The decoded request can take forty times as much memory as its encoding.
 pub const AUTHORIZED_REQUEST_BYTES_MAX: usize = 4 << 20;
+
+/// The size limit of a login request of etcd's API.
+pub(crate) const LOGIN_BYTES_MAX: usize = 48 << 10;
+
+/// How long a watch waits at a table for a change. An idle watch that wants progress notifications gets one this often.
+pub(crate) const WATCH_POLL_WAIT_MS: u32 = 10_000;
+
+/// The most watches on one stream, counting cancelled ones until their last poll has ended.
+pub(crate) const WATCHES_PER_STREAM_MAX: usize = 50_000;
+
+/// The most lease renewals of one stream that are handled at the same time.
+pub(crate) const RENEWALS_IN_FLIGHT_MAX: usize = 256;
+
+/// The most responses that wait for the client on a stream of etcd's API.
+pub(crate) const STREAM_RESPONSES_QUEUED: usize = 16;
+
+/// How long a table may have no leader before the streams that require one are ended.
+pub(crate) const LEADERLESS_WAIT: std::time::Duration = std::time::Duration::from_secs(3);
+
+/// The time to live, in seconds, of the lease that is granted for a lock or a candidate that has none.
+pub(crate) const IMPLIED_LEASE_TTL: i64 = 60;

@@ -2,6 +2,7 @@
 //! checks the permission that the method requires, and reserves memory for the body.
 
 use super::errors;
+use super::etcd;
 use super::fetch_body::with_own_body;
 use super::message_reader::{MessageReader, ReaderExtension, ReceivedMessage};
 use crate::limits::AUTHORIZED_REQUEST_BYTES_MAX;
@@ -9,6 +10,7 @@ use http_body_util::Full;
 use raftline_config::security::AclMode;
 use raftline_listener::client_identity::ClientIdentity;
 use raftline_listener::connection_security::ConnectionInfo;
+use raftline_machines::tables::limits::REQUEST_BYTES_MAX;
 use raftline_proto::CLIENT_ID_HEADER;
 use raftline_proto::access::Operation::{Alter, AlterConfigs, Describe, DescribeConfigs};
 use raftline_proto::limits::MESSAGE_BYTES_MAX;
@@ -16,7 +18,7 @@ use raftline_services::admission::permissions::RequiredPermission::{self, ByName
 use raftline_services::admission::receive_memory::ReceiveMemory;
 use raftline_services::admission::{Admitted, Denied};
 use raftline_services::broker::Broker;
-use raftline_services::request::{GRPC, RequestContext, Work};
+use raftline_services::request::{BROKERS, ETCD, RequestContext, Work};
 use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -44,6 +46,11 @@ impl<S> GatedService<S> {
         Self { service, broker, methods: &METHODS, caller: |visitor| visitor.client.clone() }
     }
 
+    /// Wraps a service of etcd's API.
+    pub(crate) fn for_tables(service: S, broker: Arc<Broker>) -> Self {
+        Self { methods: &etcd::METHODS, ..Self::for_clients(service, broker) }
+    }
+
     /// Wraps a service that other brokers call.
     pub fn for_brokers(service: S, broker: Arc<Broker>) -> Self {
         Self { service, broker, methods: &PEER_METHODS, caller: ClientIdentity::as_broker }
@@ -54,7 +61,11 @@ impl<S> GatedService<S> {
         request: &http::Request<Body>,
     ) -> Option<(ConnectionInfo, RequestContext, RequiredPermission)> {
         let method = request.uri().path().rsplit('/').next()?;
-        let (api, work, right) = self.methods.iter().copied().find(|(name, ..)| *name == method)?;
+        let (api, work, right) = self
+            .methods
+            .iter()
+            .copied()
+            .find(|(name, ..)| name.trim_start_matches(etcd::METHOD_PREFIX) == method)?;
         let header = |name| request.headers().get(name)?.to_str().ok();
         let patience = header("grpc-timeout").and_then(parse_timeout);
         let connection = request.extensions().get::<ConnectionInfo>()?;
@@ -108,14 +119,21 @@ where
         let clone = self.service.clone();
         let mut service = std::mem::replace(&mut self.service, clone);
         let broker = Arc::clone(&self.broker);
-        let authorization = request.headers_mut().remove(http::header::AUTHORIZATION);
-        let is_from_client = &*context.listener == GRPC;
+        let authorization = match &*context.listener {
+            ETCD => etcd::authorization(request.headers_mut(), right),
+            _ => request.headers_mut().remove(http::header::AUTHORIZATION),
+        };
+        let is_from_client = &*context.listener != BROKERS;
         if let Some(read_ahead) = read_ahead.filter(|_| is_from_client) {
             request = request.map(|body| Body::new(read_ahead.track(body)));
         }
         Box::pin(async move {
+            let (is_of_etcd, has_token) = (&*context.listener == ETCD, authorization.is_some());
             let (context, _admitted) = match admit(&broker, &visitor, (context, right), authorization).await {
                 Ok(admitted) => admitted,
+                Err(refusal) if is_of_etcd => {
+                    return Ok(etcd::errors::of_admission(&refusal, has_token).into_http());
+                }
                 Err(refusal) => return Ok(refusal.into_http()),
             };
             let budgeted = match is_from_client {
@@ -152,20 +170,25 @@ async fn budget_body(
     if SMALL_MESSAGES.contains(&context.api) {
         return Ok(None);
     }
-    let is_produce = context.api == "Produce";
+    let is_of_tables = context.api.starts_with(etcd::METHOD_PREFIX);
+    let is_stream = REQUEST_STREAMS.contains(&context.api);
     let needs_decoding_to_authorize = broker.security.config.acls == AclMode::Enforce && right == ByName;
-    let bytes_max = if needs_decoding_to_authorize && !is_produce {
+    let bytes_max = if is_of_tables {
+        REQUEST_BYTES_MAX
+    } else if needs_decoding_to_authorize && !is_stream {
         AUTHORIZED_REQUEST_BYTES_MAX
     } else {
         MESSAGE_BYTES_MAX
     };
     let body = std::mem::take(request.body_mut());
     let reader = MessageReader::new(Arc::clone(broker), Arc::clone(&context.principal), bytes_max, body);
-    if is_produce {
+    if is_stream {
         request.extensions_mut().insert(ReaderExtension::new(reader));
         return Ok(None);
     }
-    let Some(ReceivedMessage { framed, memory }) = reader.only_message().await? else { return Ok(None) };
+    let received = reader.only_message().await;
+    let received = if is_of_tables { received.map_err(etcd::errors::of_receiving) } else { received };
+    let Some(ReceivedMessage { framed, memory }) = received? else { return Ok(None) };
     *request.body_mut() = Body::new(Full::new(framed));
     Ok(memory)
 }
@@ -237,11 +260,24 @@ fn parse_timeout(value: &str) -> Option<Duration> {
 /// The names of the streaming gRPC methods. Quotas and topic permissions are not checked when such a stream opens, but
 /// later, for each produce request or subscription reply. If a program embeds the broker and has installed a hook that
 /// can deny requests, that hook does run when the stream opens.
-const STREAMS: [&str; 5] = ["Authenticate", "Produce", "TraceProduce", "Subscribe", "Watch"];
+const STREAMS: [&str; 8] = [
+    "Authenticate",
+    "Produce",
+    "TraceProduce",
+    "Subscribe",
+    "Watch",
+    "EtcdWatch",
+    "EtcdLeaseKeepAlive",
+    "EtcdObserve",
+];
+
+/// The gRPC methods whose handlers receive a stream of requests through a `MessageReader`.
+const REQUEST_STREAMS: [&str; 3] = ["Produce", "EtcdWatch", "EtcdLeaseKeepAlive"];
 
 /// The gRPC methods whose messages may be no larger than a login message. They are too small to count against the
-/// broker's memory limit for incoming messages. Of all other methods, only Produce receives a stream of requests.
-const SMALL_MESSAGES: [&str; 4] = ["Authenticate", "Check", "Watch", "ServerReflectionInfo"];
+/// broker's memory limit for incoming messages.
+const SMALL_MESSAGES: [&str; 5] =
+    ["Authenticate", "EtcdAuthenticate", "Check", "Watch", "ServerReflectionInfo"];
 
 /// The methods of `api.proto` and of gRPC's health and reflection services, each with its kind of work and required
 /// permission.
@@ -304,7 +340,7 @@ const METHODS: [(&str, Work, RequiredPermission); 53] = [
 
 /// The methods of `peer.proto`. ACLs do not apply to them: only brokers can call them, and brokers may access any
 /// resource.
-const PEER_METHODS: [(&str, Work, RequiredPermission); 10] = [
+const PEER_METHODS: [(&str, Work, RequiredPermission); 11] = [
     ("Coordinate", Work::Alter, ByName),
     ("AskConsumerGroup", Work::Groups, ByName),
     ("ListConsumerGroups", Work::Describe, ByName),
@@ -315,6 +351,7 @@ const PEER_METHODS: [(&str, Work, RequiredPermission); 10] = [
     ("DescribeMembers", Work::Describe, ByName),
     ("AppendAudit", Work::Produce, ByName),
     ("Inspect", Work::Describe, ByName),
+    ("AskMachines", Work::Produce, ByName),
 ];
 
 #[cfg(test)]

@@ -235,7 +235,7 @@ impl ProduceReader {
         let internal = || errors::internal_topic(named.topic, "only brokers can write to it");
         let missing = |missing| if is_internal(named.topic) { internal() } else { missing };
         let image = find_topic(&self.broker, named.topic).map_err(missing)?;
-        let writable = Writable::of(&image).ok_or_else(internal)?;
+        let writable = Writable::of(&image).map_err(errors::read_only)?;
         let group = hosted_group(&self.broker, &image, named)?;
         let partitions = &self.broker.partitions;
         let mut budget = ScanBudget::new(&self.context);

@@ -68,7 +68,7 @@ async fn delete_from_partition(
         false => listener.missing_partition(ErrorCode::UnknownTopicOrPartition),
     };
     let topic = topic.ok_or(missing)?;
-    let writable = Writable::of(topic).ok_or(ErrorCode::InvalidTopicException)?;
+    let writable = Writable::of(topic).or(Err(ErrorCode::InvalidTopicException))?;
     let record = metadata::hosted_partition(listener, Some(topic), index)?;
     let up_to = match offset {
         ALL => DeleteUpTo::HighWatermark,

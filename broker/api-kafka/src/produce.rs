@@ -145,9 +145,9 @@ async fn begin(
     let Some(topic) = topic else {
         return refused(listener.missing_partition(unknown(terms.version)), String::new());
     };
-    let Some(writable) = Writable::of(topic) else {
-        let why = format!("only brokers can write to {}", topic.name);
-        return refused(ErrorCode::InvalidTopicException, why);
+    let writable = match Writable::of(topic) {
+        Ok(writable) => writable,
+        Err(why) => return refused(ErrorCode::InvalidTopicException, why),
     };
     let (record, is_here) = match listener.broker.partitions.find(topic, index) {
         Ok(record) => (record, true),

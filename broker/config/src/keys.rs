@@ -171,6 +171,25 @@ pub const KEYS: &[Key] = &[
         "HOST:PORT",
         "HTTP address advertised to clients [default: the listener's address]",
     ),
+    Key {
+        dev_default: Some("127.0.0.1:2379"),
+        ..unset(
+            "etcd",
+            "[SCHEME://]HOST:PORT",
+            "Listener for etcd's clients, such as etcdctl; port 0 picks a free port [default: none]",
+        )
+    },
+    unset(
+        "advertise-etcd",
+        "HOST:PORT",
+        "Address of the etcd listener in etcd's member list [default: the listener's address]",
+    ),
+    one("etcd-table", "NAME", "etcd", "Table that the etcd listener serves. It is created on first use"),
+    unset(
+        "table-memory",
+        "SIZE",
+        "Memory that all table replicas on this broker may use together [default: half of the machine's memory]",
+    ),
     unset(
         "rack",
         "NAME",

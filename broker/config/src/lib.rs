@@ -11,6 +11,7 @@ pub mod logging;
 pub mod security;
 mod security_options;
 mod sources;
+mod table_options;
 #[cfg(test)]
 mod tests;
 
@@ -28,6 +29,7 @@ pub use kafka_settings::TopicConfigDefaults;
 pub use keys::{Arity, KEYS, Key};
 pub use listeners::KafkaListener;
 pub use sources::{Origin, Values, command};
+pub use table_options::{EtcdListener, TablesConfig};
 
 /// A broker's validated configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -87,6 +89,7 @@ pub struct Config {
     pub timings: Timings,
     /// The limits and timeouts of consumer groups.
     pub groups: GroupsConfig,
+    pub tables: TablesConfig,
     /// The TLS, authentication and ACL settings.
     pub security: SecurityConfig,
     pub log_format: LogFormat,
@@ -253,7 +256,8 @@ fn resolve(values: &Values, cores: usize) -> Result<Config, ConfigError> {
     }
     let kafka = reader.kafka()?;
     let http = reader.listener("http")?.map(|(_, address)| address);
-    reader.check_ports_differ(&grpc, &kafka, http.as_deref())?;
+    let tables = reader.tables()?;
+    reader.check_ports_differ(&grpc, &kafka, http.as_deref(), tables.etcd.as_ref())?;
     let advertise_http = reader.advertise_http(http.as_deref())?;
     let peers = match peers {
         Some(peers) => peers,
@@ -262,7 +266,7 @@ fn resolve(values: &Values, cores: usize) -> Result<Config, ConfigError> {
     };
     let default_shards = u64::try_from(if cores <= 2 { 1 } else { cores }).unwrap_or(1);
     let replication_max = u64::try_from(REPLICAS_MAX.min(VOTERS_MAX)).unwrap_or(1);
-    let security = reader.security(&kafka)?;
+    let security = reader.security(&kafka, tables.etcd.as_ref())?;
     Ok(Config {
         dev,
         node,
@@ -305,6 +309,7 @@ fn resolve(values: &Values, cores: usize) -> Result<Config, ConfigError> {
         values: values.clone(),
         timings: reader.timings()?,
         groups: reader.groups(security.acls)?,
+        tables,
         security,
         log_format: reader.required("log-format", "text or json", |text| match text {
             "text" => Some(LogFormat::Text),

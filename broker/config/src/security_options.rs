@@ -1,7 +1,7 @@
 //! The configuration options for TLS, authentication, ACLs and connection limits. No option holds a secret; secrets are
 //! kept in files.
 
-use super::{ConfigError, KafkaListener, Reader, host_port, ranged};
+use super::{ConfigError, EtcdListener, KafkaListener, Reader, host_port, ranged};
 use crate::security::{
     AclMode, ConnectionLimits, ListenerSecurity, OAuthConfig, PeerTls, SecurityConfig, TlsFiles, TlsMode,
     is_loopback,
@@ -15,12 +15,16 @@ pub(crate) const SCHEMES: &str =
     "tls, mtls, sasl, sasl+tls or sasl+mtls, each with or without the prefix optional+";
 
 impl Reader<'_> {
-    /// Reads the `[SCHEME://]HOST:PORT` of the gRPC or HTTP listener.
+    /// Reads the `[SCHEME://]HOST:PORT` of the gRPC, HTTP or etcd listener.
     pub(crate) fn listener(
         &self,
         key: &'static str,
     ) -> Result<Option<(ListenerSecurity, String)>, ConfigError> {
-        let port = if key == "http" { 9292 } else { 9192 };
+        let port = match key {
+            "http" => 9292,
+            "etcd" => 2379,
+            _ => 9192,
+        };
         self.optional(
             key,
             &format!("HOST:PORT, such as 127.0.0.1:{port}, or SCHEME://HOST:PORT with {SCHEMES}"),
@@ -31,10 +35,19 @@ impl Reader<'_> {
         )
     }
 
-    pub(crate) fn security(&self, kafka: &[KafkaListener]) -> Result<SecurityConfig, ConfigError> {
+    pub(crate) fn security(
+        &self,
+        kafka: &[KafkaListener],
+        etcd: Option<&EtcdListener>,
+    ) -> Result<SecurityConfig, ConfigError> {
         let (grpc, http) =
             (self.listener("grpc")?.unwrap_or_default().0, self.listener("http")?.unwrap_or_default().0);
-        let listeners: Vec<_> = kafka.iter().map(|listener| listener.security).chain([grpc, http]).collect();
+        let listeners: Vec<_> = kafka
+            .iter()
+            .map(|listener| listener.security)
+            .chain([grpc, http])
+            .chain(etcd.map(|it| it.security))
+            .collect();
         let peers = self.choice(
             "peer-tls",
             [
@@ -190,11 +203,11 @@ impl Reader<'_> {
         let one = |text: &str| {
             let (name, number) = text.split_once('=').unwrap_or(("", text));
             let name = name.to_ascii_uppercase();
-            let is_known =
-                ["", "GRPC", "HTTP"].contains(&&*name) || kafka.iter().any(|listener| listener.name == name);
+            let is_known = ["", "GRPC", "HTTP", "ETCD-V3"].contains(&&*name)
+                || kafka.iter().any(|listener| listener.name == name);
             is_known.then_some(name).zip(ranged(number, 1, u32::MAX.into()))
         };
-        let expected = "a positive number, or LISTENER=NUMBER where LISTENER is GRPC, HTTP or \
+        let expected = "a positive number, or LISTENER=NUMBER where LISTENER is GRPC, HTTP, ETCD-V3 or \
              the name of a --kafka listener";
         self.texts(key).map(one).collect::<Option<_>>().ok_or_else(|| self.invalid(key, expected))
     }

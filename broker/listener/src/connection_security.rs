@@ -13,7 +13,7 @@ use raftline_security::tls::{Duplex, read_ahead, without_prefix};
 use raftline_security::tokio_rustls::LazyConfigAcceptor;
 use raftline_services::admission::connections::{ConnectionPermit, CountFrom};
 use raftline_services::broker::Broker;
-use raftline_services::request::{GRPC, HTTP, RequestContext};
+use raftline_services::request::{ETCD, GRPC, HTTP, RequestContext};
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -114,7 +114,7 @@ impl<'a> ConnectionSetup<'a> {
         }
         let stream = opened.ok()?;
         self.identity.decide_trust(&broker.security.config);
-        let is_grpc = self.has_peers() && self.identity.peer_protocol.is_none();
+        let is_grpc = speaks_grpc(&self.identity.client.listener) && self.identity.peer_protocol.is_none();
         let read_ahead = is_grpc.then(|| ReadAhead::new(Arc::clone(&broker.budgets.read_ahead)));
         Some(SecuredConnection { identity: Arc::new(self.identity), stream, permit: self.permit, read_ahead })
     }
@@ -204,7 +204,7 @@ impl<'a> ConnectionSetup<'a> {
                 self.count().await?;
                 certificates.for_client(
                     client_certificate_policy(policy, &listener),
-                    (&*listener == GRPC).then_some(b"h2"),
+                    speaks_grpc(&listener).then_some(b"h2"),
                 )
             }
         };
@@ -237,12 +237,16 @@ pub(crate) fn starts_unauthenticated(policy: ListenerSecurity) -> bool {
     policy.authenticates() || policy.needs_tls()
 }
 
+fn speaks_grpc(listener: &str) -> bool {
+    [GRPC, ETCD].contains(&listener)
+}
+
 fn client_certificate_policy(policy: ListenerSecurity, listener: &str) -> ClientCertificate {
     match policy.tls {
         TlsMode::Mutual if !policy.is_optional => ClientCertificate::Required,
         TlsMode::Mutual => ClientCertificate::Asked,
-        // A broker has only one gRPC and one HTTP listener, so these accept a certificate instead of a login.
-        _ if policy.sasl && [GRPC, HTTP].contains(&listener) => ClientCertificate::Asked,
+        // A broker has only one gRPC, one HTTP and one etcd listener, so these accept a certificate instead of a login.
+        _ if policy.sasl && [GRPC, HTTP, ETCD].contains(&listener) => ClientCertificate::Asked,
         _ => ClientCertificate::NotAsked,
     }
 }

@@ -22,7 +22,7 @@ pub fn banner_printer(config: &Config) -> impl FnOnce(&Ready) + Send + 'static {
 const GRPC_DEFAULT: &str = "127.0.0.1:9192";
 
 fn text(data_dir: &str, ready: &Ready, makes_topics: bool, security: &SecurityConfig) -> String {
-    let Ready { grpc, kafka, http } = ready;
+    let Ready { grpc, kafka, http, etcd } = ready;
     let mut text = format!(
         "\nraftlined {} is ready: one broker for development, data in {data_dir}\n\n",
         env!("CARGO_PKG_VERSION")
@@ -32,6 +32,9 @@ fn text(data_dir: &str, ready: &Ready, makes_topics: bool, security: &SecurityCo
         let _ = writeln!(text, "  Kafka clients     {address}{name}");
     }
     let _ = writeln!(text, "  raftline (gRPC)   {grpc}");
+    if let Some(etcd) = etcd {
+        let _ = writeln!(text, "  etcd clients      {etcd}");
+    }
     if let Some(http) = http {
         let scheme = if security.http.needs_tls() { "https" } else { "http" };
         let _ = writeln!(text, "  Schema registry   {scheme}://{http}");
@@ -70,6 +73,7 @@ mod tests {
             grpc: grpc.to_owned(),
             kafka: vec![("PLAINTEXT".to_owned(), "127.0.0.1:9092".to_owned())],
             http: None,
+            etcd: None,
         };
         let usual = text("d", &ready("127.0.0.1:9192"), true, &<_>::default());
         assert!(usual.contains("kcat -b 127.0.0.1:9092") && !usual.contains("--brokers"), "{usual}");

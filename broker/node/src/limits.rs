@@ -25,6 +25,10 @@ pub const ROLLBACK_MARKER_INTERVAL: Duration = Duration::from_secs(1);
 /// limit must stay above that.
 pub const STREAMS_PER_CONNECTION_MAX: u32 = 256;
 
+/// The most concurrent calls on one connection of the etcd listener. etcd's clients use a single connection, even for
+/// calls that wait for a lock.
+pub const ETCD_STREAMS_PER_CONNECTION_MAX: u32 = 4096;
+
 /// The number of threads for the few blocking disk calls of network tasks, such as writes of the identity file.
 pub const BLOCKING_THREADS_MAX: usize = 8;
 

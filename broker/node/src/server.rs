@@ -20,7 +20,8 @@ use raftline_services::cluster::NewTopicDefaults;
 use raftline_services::connection_slots::ListenerSlots;
 use raftline_services::local_node::LocalNode;
 use raftline_services::registration::{self, Addresses};
-use raftline_services::request::{GRPC, HTTP};
+use raftline_services::request::{ETCD, GRPC, HTTP};
+use raftline_services::tables::TableOptions;
 use raftline_shard::config::{ShardConfig, Timings, TopicDefaults};
 use raftline_storage::RealDisk;
 use std::net::SocketAddr;
@@ -37,7 +38,7 @@ mod readmission;
 mod tasks;
 
 pub use error::ServeError;
-pub use listeners::{ADDRESS_FILE, HTTP_ADDRESS_FILE, KAFKA_ADDRESS_FILE};
+pub use listeners::{ADDRESS_FILE, ETCD_ADDRESS_FILE, HTTP_ADDRESS_FILE, KAFKA_ADDRESS_FILE};
 use listeners::{listen, remove_addresses, write_address};
 
 /// The advertised addresses of a broker that is ready for clients.
@@ -49,6 +50,8 @@ pub struct Ready {
     pub kafka: Vec<(String, String)>,
     /// The address of the HTTP listener, if there is one.
     pub http: Option<String>,
+    /// The URL of the etcd listener, if there is one.
+    pub etcd: Option<String>,
 }
 
 /// Runs a broker until it is asked to stop.
@@ -57,6 +60,18 @@ pub struct Ready {
 /// Fails if the broker cannot start, or has to stop without being asked.
 pub async fn serve(config: Config, asked: Stop) -> Result<(), ServeError> {
     serve_with(None, config, asked, |_| {}).await
+}
+
+/// Runs a broker inside another program. Calls `ready` once the cluster has formed and has registered this broker.
+///
+/// # Errors
+/// As [`serve`].
+pub async fn serve_and_notify(
+    config: Config,
+    asked: Stop,
+    ready: impl FnOnce(&Ready) + Send + 'static,
+) -> Result<(), ServeError> {
+    serve_with(None, config, asked, ready).await
 }
 
 /// Runs a broker that also passes every request to `gate`, a hook that can deny it. Calls `ready` once the cluster has
@@ -315,7 +330,7 @@ async fn run(
             () = asked.graceful.cancelled() => return Ok(()),
         }
     }
-    let options = service_options(config, own.security, gate);
+    let options = service_options(config, own.security, gate, told.etcd.clone());
     let broker =
         Arc::new(Broker::new(local_node(own, peers, engine, &stop), options, asked.graceful.clone()));
     let bound = listeners.bound;
@@ -357,7 +372,7 @@ async fn run(
             handed_over = engine.drain(config.timings.drain + limits::DRAIN_SLACK) => handed_over,
             () = asked.immediate.cancelled() => false,
         };
-        tracing::info!(all_leaderships_transferred = handed_over, "closing connections");
+        tracing::info!(handed_over, "closing connections");
         // Finish HTTP requests while the other brokers are still reachable, since a response may need them.
         tokio::select! {
             () = serving.finish_http() => {}
@@ -370,7 +385,12 @@ async fn run(
     ended
 }
 
-fn service_options(config: &Config, security: &Arc<Security>, gate: Option<Arc<dyn Gate>>) -> ServiceOptions {
+fn service_options(
+    config: &Config,
+    security: &Arc<Security>,
+    gate: Option<Arc<dyn Gate>>,
+    etcd_url: Option<String>,
+) -> ServiceOptions {
     let connections = connection_limits(config);
     ServiceOptions {
         security: Arc::clone(security),
@@ -384,6 +404,11 @@ fn service_options(config: &Config, security: &Arc<Security>, gate: Option<Arc<d
             configs: config.default_topic_configs,
         },
         groups: config.groups.clone(),
+        tables: TableOptions {
+            memory_bytes: config.tables.memory_bytes,
+            etcd_table: config.tables.etcd_table.clone(),
+            etcd_url,
+        },
         broker_session: config.timings.broker_session,
         metrics_series_max: config.metrics_series_max,
         trace_every: config.trace_every,
@@ -414,7 +439,10 @@ fn connection_limits(config: &Config) -> Connections {
     let limits = &config.security.connections.count;
     let of = |listener: &str| limits.get(listener).or_else(|| limits.get("")).copied();
     let kafka = config.kafka.iter().map(|listener| of(&listener.name)).collect();
-    Connections::of_this_process(&RequestedConnections { grpc: of(GRPC), kafka, http: of(HTTP) })
+    // The etcd listener shares the gRPC listener's connection slots.
+    let etcd = config.tables.etcd.as_ref().and_then(|_| of(ETCD));
+    let grpc = of(GRPC).into_iter().chain(etcd).reduce(u32::saturating_add);
+    Connections::of_this_process(&RequestedConnections { grpc, kafka, http: of(HTTP) })
 }
 
 /// Waits until this broker's replica of the metadata group has loaded its log. The rest of the broker sees that
@@ -508,20 +536,7 @@ fn log_start(
 ) {
     let peers: Vec<String> = config.peers.iter().map(|(node, address)| format!("{node}={address}")).collect();
     tracing::info!(
-        version = env!("CARGO_PKG_VERSION"),
-        node = %config.node,
-        cluster = %config.cluster_name,
-        cluster_id = identity.cluster_id().map(|id| id.to_string()),
-        data_dir_id = %identity.incarnation(),
-        process_run_id = %boot,
-        data_dir = %config.data_dir.display(),
-        formatted = identity.formatted(),
-        grpc = %bound,
-        advertised,
-        peers = peers.join(","),
-        shards = config.shards,
-        disk_reserve_bytes = reserve_bytes,
-        pid = std::process::id(),
+        version = env!("CARGO_PKG_VERSION"), node = %config.node, cluster = %config.cluster_name, cluster_id = identity.cluster_id().map(|id| id.to_string()), incarnation = %identity.incarnation(), boot = %boot, data_dir = %config.data_dir.display(), formatted = identity.formatted(), grpc = %bound, advertised, peers = peers.join(","), shards = config.shards, reserve_bytes, pid = std::process::id(),
         "broker started"
     );
 }

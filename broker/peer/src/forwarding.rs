@@ -3,6 +3,7 @@
 
 use super::{controller_requests, group_requests};
 use crate::limits;
+use crate::machine_stream::{self, MachineStream};
 use raftline_config::security::PeerConnector;
 use raftline_engine::threads::controller::Refused;
 use raftline_executor::readmission::ReplicaTerms;
@@ -138,6 +139,14 @@ impl RemoteBroker {
         let coordinator = reply.coordinator.map(NodeId);
         let answer = group_requests::decode_reply(reply).ok_or_else(unknown)?;
         Ok(GroupAnswer { answer, coordinator })
+    }
+
+    /// Opens a stream to the broker's state machines. The stream works for as long as the returned future is polled.
+    ///
+    /// # Errors
+    /// Fails if the broker does not accept the stream. No request was sent then.
+    pub async fn open_machine_stream(self) -> Result<(MachineStream, impl Future<Output = ()>), Status> {
+        machine_stream::open(client(self.channel), self.cluster_name).await
     }
 
     /// Appends a batch to the audit topic on its presumed leader.

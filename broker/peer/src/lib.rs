@@ -21,6 +21,7 @@ mod handshake;
 mod inbound_queue;
 mod known;
 pub mod limits;
+pub mod machine_stream;
 mod outbox;
 mod second_cluster;
 #[cfg(test)]
@@ -290,7 +291,7 @@ impl SharedPeers {
                 // Skip removed brokers: after a restart, the metadata may be older than the identity file.
                 for broker in image.brokers.values().filter(|it| !self.local.identity.is_removed(it.node)) {
                     if self.known.add(broker.node, &broker.grpc_address) {
-                        tracing::info!(broker = %broker.node, address = broker.grpc_address,
+                        tracing::info!(peer = %broker.node, address = broker.grpc_address,
                             "discovered a broker of the cluster");
                     }
                 }
@@ -349,7 +350,7 @@ impl SharedPeers {
                 // The process is stopping.
                 Ok(Err(IdentityError::Released)) | Err(_) => return false,
                 Ok(Err(error)) => {
-                    tracing::warn!(%error, broker = %node, "failed to save the id of broker {node}'s new \
+                    tracing::warn!(%error, peer = %node, "failed to save the id of broker {node}'s new \
                         data directory: retrying. If this repeats, check this broker's disk");
                     return false;
                 }

@@ -62,3 +62,12 @@ pub const PEER_COUNTS_SAVE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The total timeout of a forwarded request.
 pub const FORWARD_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The most requests for another broker's state machines that wait to be sent. Further requests are retried later.
+pub(crate) const MACHINE_CALLS_QUEUED_MAX: usize = 8192;
+
+/// The size at which a batch of requests for another broker's state machines, or of their replies, is sent.
+pub const MACHINE_BATCH_BYTES: usize = 256 << 10;
+
+/// The size limit of a batch of state machine replies. It must hold a table's largest response.
+pub const MACHINE_REPLY_BYTES_MAX: usize = 96 << 20;

@@ -20,11 +20,14 @@ use super::inspection::Inspection;
 use super::leadership::LeaderTransfers;
 use super::local_node::LocalNode;
 use super::machines::EngineHandles;
+use super::machines::router::MachineRouter;
+use super::machines::threads::MachineThreads;
 use super::metrics::{MetricSources, Metrics};
 use super::partitions::Partitions;
 use super::recovery_checks::RecoveryCheck;
 use super::replicas::ReplicaQueries;
 use super::schemas::SchemaRegistry;
+use super::tables::{TableOptions, Tables};
 use super::{partition_reports, remote_metadata};
 use crate::limits;
 use raftline_common::clock::Clock;
@@ -60,6 +63,7 @@ pub struct Broker {
     pub replicas: Arc<ReplicaQueries>,
     pub schemas: Arc<SchemaRegistry>,
     pub slots: ListenerSlots,
+    pub tables: Arc<Tables>,
     copy_checks: Arc<CopyChecks>,
     forwarder: Arc<Forwarder>,
 
@@ -86,6 +90,7 @@ pub struct ServiceOptions {
     pub slots: ListenerSlots,
     pub new_topics: NewTopicDefaults,
     pub groups: GroupsConfig,
+    pub tables: TableOptions,
     /// How long a broker that is down stays in the metadata that clients receive.
     pub broker_session: Duration,
     /// The number of topics, and of consumer groups, that get their own metric series.
@@ -107,16 +112,32 @@ impl Broker {
         let cluster = Arc::new(Cluster::new(&node, &forwarder, options.new_topics));
         let schemas = Arc::new(SchemaRegistry::new(Arc::clone(&cluster), Arc::clone(&node.view), node.clock));
         let partitions = Arc::new(Partitions::new(&node));
-        let groups =
-            Arc::new(GroupCoordinators::new(EngineHandles::of(&node), options.groups, node.stop.clone()));
+        let threads = Arc::new(MachineThreads::new(node.stop.clone()));
+        let router = Arc::new(MachineRouter::new(&node, &forwarder));
+        let groups = Arc::new(GroupCoordinators::new(EngineHandles::of(&node), options.groups, &threads));
+        let tables = Arc::new(Tables::new(&node, options.tables, &threads, &router, &cluster));
         let replicas = Arc::new(ReplicaQueries::new(&node, &forwarder));
         let liveness = Arc::new(BrokerLiveness::new(&node, options.broker_session));
-        let health =
-            Arc::new(Health::new(&node, &security, &audit, &liveness, &replicas, slots.clone(), stopping));
+        let health = Arc::new(Health::new(
+            &node,
+            (&security, &audit),
+            &liveness,
+            &replicas,
+            &tables,
+            slots.clone(),
+            stopping,
+        ));
         let copy_checks = Arc::new(CopyChecks::new(&node, &forwarder));
         let recovery = Arc::new(RecoveryCheck::new(&node, &forwarder, &cluster, &replicas));
-        let inspection =
-            Inspection::new(&node, &forwarder, &partitions, &liveness, &health, &copy_checks, &recovery);
+        let inspection = Inspection::new(
+            &node,
+            &forwarder,
+            &partitions,
+            &liveness,
+            &health,
+            (&copy_checks, &recovery),
+            &tables,
+        );
         let sources = MetricSources {
             admission: Arc::clone(&admission),
             audit: Arc::clone(&audit),
@@ -128,13 +149,14 @@ impl Broker {
             replicas: Arc::clone(&replicas),
             security: Arc::clone(&security),
             slots: slots.clone(),
+            tables: Arc::clone(&tables),
         };
         Self {
             audit_writer: Arc::new(AuditWriter::new(&node, &audit, &forwarder, &cluster, &partitions)),
             batches: BatchValidator::new(&node, &admission, &schemas),
             clock_trust: ClockTrust::new(&node),
             disk_loss: DiskLossCheck::new(&node, &forwarder, &cluster, &replicas),
-            group_router: GroupRouter::new(&node, &forwarder, &cluster, &groups),
+            group_router: GroupRouter::new(&node, &forwarder, &router, &cluster, &groups),
             inspection: Arc::new(inspection),
             leadership: LeaderTransfers::new(&node, &forwarder),
             metrics: Metrics::new(&node, sources, options.metrics_series_max),
@@ -149,6 +171,7 @@ impl Broker {
             replicas,
             schemas,
             slots,
+            tables,
             copy_checks,
             forwarder,
             identity: node.identity,
@@ -164,7 +187,8 @@ impl Broker {
 
     /// Starts the background tasks of the services.
     pub fn spawn_tasks(&self, tasks: &mut JoinSet<()>) {
-        tasks.spawn(self.groups.follow_leaderships());
+        tasks.spawn(self.groups.follow_metadata(self.stop.clone()));
+        tasks.spawn(self.tables.follow_metadata(self.stop.clone()));
         tasks.spawn(Arc::clone(&self.audit_writer).run());
         tasks.spawn(remote_metadata::follow_controller(Arc::clone(&self.view), Arc::clone(&self.forwarder)));
         tasks.spawn(Arc::clone(&self.health).catch_up());

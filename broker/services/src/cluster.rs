@@ -28,6 +28,7 @@ use raftline_shard::controller::placement::check_assignment;
 use raftline_shard::controller::plan::{Situation, plan};
 use raftline_shard::image::{MetadataImage, TopicImage};
 use raftline_shard::limits::PRODUCER_IDS_BLOCK;
+use raftline_shard::topic_configs::tables::is_table;
 use raftline_shard::types::{ControllerCommand, ControllerError, ControllerReply};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -180,7 +181,7 @@ impl Cluster {
             failed => {
                 self.forwarder.forget(node);
                 let status = failed.and_then(Result::err);
-                tracing::debug!(broker = %node, ?status, "the controller did not respond");
+                tracing::debug!(%node, ?status, "the controller did not respond");
                 Err(ControllerError::OutcomeUnknown.into())
             }
         }
@@ -262,7 +263,7 @@ impl Cluster {
         if let Some(bytes) = self.new_topics.segment_bytes {
             configs.entry(SEGMENT_BYTES.to_owned()).or_insert_with(|| bytes.to_string());
         }
-        if !raftline_shard::controller::internal_topics::is_internal(&name) {
+        if !raftline_shard::controller::internal_topics::is_internal(&name) && !is_table(&configs) {
             configs = self.new_topics.configs.entries().chain(configs).collect();
         }
         ControllerCommand::CreateTopic {
@@ -344,7 +345,7 @@ impl Cluster {
             let is_final = matches!(refused.reason, Reason::LimitExceeded | Reason::InvalidRequest);
             if is_final && self.internal_topic_lines.admit(self.clock.monotonic()).is_some() {
                 tracing::warn!(
-                    cause = refused.text,
+                    why = refused.text,
                     topic = topic.name,
                     "failed to create an internal topic: features that depend on it are unavailable"
                 );

@@ -1,5 +1,5 @@
-//! The group coordinators on this broker: one [`Groups`] state machine for each partition of `__consumer_offsets` that
-//! it leads.
+//! The group coordinators on this broker: one [`Groups`] state machine for each local replica of
+//! `__consumer_offsets`. Only a partition's leader answers requests.
 //!
 //! `router` reaches the coordinators on other brokers.
 
@@ -8,8 +8,10 @@ pub mod router;
 #[cfg(test)]
 mod tests;
 
-use super::machines::{EngineHandles, MachineKind, MachineUnavailable, Machines};
+use super::machines::threads::MachineThreads;
+use super::machines::{EngineHandles, MachineKind, Machines, NotSubmitted};
 use commit_counts::Commits;
+use raftline_engine::view::NodeView;
 use raftline_machines::consumer_groups::limits::GroupsConfig;
 use raftline_machines::consumer_groups::types::{
     Answer, GroupError, GroupRequest, GroupResponse, ListGroups,
@@ -20,6 +22,7 @@ use raftline_peer::forwarding::CoordinatedGroups;
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::metadata::PartitionRecord;
 use raftline_shard::controller::internal_topics::GROUPS;
+use raftline_shard::image::TopicImage;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
@@ -28,6 +31,8 @@ pub use router::{CoordinatorAnswer, no_group_coordinator};
 /// The service that runs this broker's group coordinators.
 pub struct GroupCoordinators {
     config: GroupsConfig,
+    view: Arc<NodeView>,
+    own: NodeId,
     machines: Arc<Machines<Groups>>,
     pub(crate) commits: Commits,
 }
@@ -37,27 +42,33 @@ fn kind(config: &GroupsConfig) -> MachineKind<Groups> {
     let of_each = config.clone();
     MachineKind {
         name: "group coordinator",
-        topic: GROUPS.name,
+        is_bound_to: |topic| topic.name == GROUPS.name,
+        follows_topics: true,
         pace: config.runtime_config(),
-        make: Box::new(move || Groups::new(of_each.clone())),
+        make: Box::new(move |_| Groups::new(of_each.clone())),
     }
 }
 
 impl GroupCoordinators {
-    /// Creates the service without coordinators. [`GroupCoordinators::follow_leaderships`] starts them.
-    pub(crate) fn new(links: EngineHandles, config: GroupsConfig, stop: CancellationToken) -> Self {
-        let machines = Arc::new(Machines::new(links, kind(&config), stop));
-        Self { config, machines, commits: Commits::default() }
+    /// Creates the service without coordinators. [`GroupCoordinators::follow_metadata`] starts them.
+    pub(crate) fn new(links: EngineHandles, config: GroupsConfig, threads: &Arc<MachineThreads>) -> Self {
+        let (view, own) = (Arc::clone(&links.view), links.own);
+        let machines = Arc::new(Machines::new(links, kind(&config), threads));
+        Self { config, view, own, machines, commits: Commits::default() }
     }
 
-    /// Starts and stops coordinators as this broker gains and loses partitions, until the process stops.
-    pub(crate) fn follow_leaderships(&self) -> impl Future<Output = ()> + use<> {
-        Arc::clone(&self.machines).follow_leaderships()
+    /// Starts and stops coordinators as this broker gains and loses replicas, until the process stops.
+    pub(crate) fn follow_metadata(&self, stop: CancellationToken) -> impl Future<Output = ()> + use<> {
+        Arc::clone(&self.machines).follow_metadata(stop)
+    }
+
+    fn topic(&self) -> Option<Arc<TopicImage>> {
+        self.view.with_image(|image| image.topics.named(GROUPS.name).cloned())
     }
 
     /// Returns the partition of `__consumer_offsets` that stores a group, or `None` if that topic does not exist yet.
     pub fn partition_of(&self, group: &str) -> Option<PartitionRecord> {
-        let topic = self.machines.topic()?;
+        let topic = self.topic()?;
         let count = u32::try_from(topic.partitions.len()).ok().filter(|count| *count > 0)?;
         topic.partitions.get(usize::try_from(coordinator_partition(group, count)).ok()?).cloned()
     }
@@ -82,11 +93,11 @@ impl GroupCoordinators {
     /// Lists the consumer groups that this broker coordinates. Also returns an error if a coordinator failed and the
     /// list is incomplete.
     pub async fn list(&self, list: &ListGroups) -> (CoordinatedGroups, Option<GroupError>) {
-        let topic = self.machines.topic();
+        let topic = self.topic();
         let partitions = topic.iter().flat_map(|topic| &topic.partitions);
         let (mut found, mut refused) = (CoordinatedGroups::default(), None);
         for (partition, number) in partitions.zip(0..) {
-            if self.machines.running(partition.group).is_none() {
+            if self.leader_of(partition) != Some(self.own) {
                 continue;
             }
             match self.ask_one(partition.group, GroupRequest::List(list.clone()), Freshness::Local).await {
@@ -104,17 +115,16 @@ impl GroupCoordinators {
     }
 
     async fn ask_one(&self, partition: GroupId, request: GroupRequest, freshness: Freshness) -> Answer {
-        self.machines.ask(partition, request, freshness).await.unwrap_or_else(|unanswered| {
-            Err(match unanswered {
-                MachineUnavailable::Elsewhere => GroupError::NotCoordinator,
-                MachineUnavailable::Busy => GroupError::CoordinatorLoadInProgress,
-            })
-        })
+        match self.machines.submit(partition, request, freshness) {
+            Ok(answered) => answered.await.unwrap_or(Err(GroupError::NotCoordinator)),
+            Err(NotSubmitted::NoMachine) => Err(GroupError::NotCoordinator),
+            Err(NotSubmitted::Busy) => Err(GroupError::CoordinatorLoadInProgress),
+        }
     }
 
     /// Returns the number of partitions of `__consumer_offsets`, or 0 before the first group creates it.
     pub(crate) fn partitions(&self) -> u32 {
-        self.machines.topic().map_or(0, |topic| u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX))
+        self.topic().map_or(0, |topic| u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX))
     }
 
     pub const fn config(&self) -> &GroupsConfig {
@@ -123,6 +133,6 @@ impl GroupCoordinators {
 
     /// Returns the leader of a partition of `__consumer_offsets`, as far as this broker knows.
     pub fn leader_of(&self, partition: &PartitionRecord) -> Option<NodeId> {
-        self.machines.leader_of(partition)
+        self.view.leader(partition.group).and_then(|known| known.leader)
     }
 }

@@ -8,6 +8,7 @@ use super::broker_liveness::BrokerLiveness;
 use super::connection_slots::ListenerSlots;
 use super::local_node::LocalNode;
 use super::replicas::{ReplicaQueries, ReplicaReport};
+use super::tables::Tables;
 use parking_lot::Mutex;
 use raftline_common::clock::Clock;
 use raftline_config::security::Security;
@@ -39,6 +40,7 @@ pub struct Health {
     audit: Arc<AuditLog>,
     liveness: Arc<BrokerLiveness>,
     replicas: Arc<ReplicaQueries>,
+    tables: Arc<Tables>,
     slots: ListenerSlots,
     /// A token that is cancelled when a graceful shutdown begins. The broker keeps serving while it transfers its
     /// leaderships.
@@ -50,10 +52,10 @@ pub struct Health {
 impl Health {
     pub(crate) fn new(
         node: &LocalNode,
-        security: &Arc<Security>,
-        audit: &Arc<AuditLog>,
+        (security, audit): (&Arc<Security>, &Arc<AuditLog>),
         liveness: &Arc<BrokerLiveness>,
         replicas: &Arc<ReplicaQueries>,
+        tables: &Arc<Tables>,
         slots: ListenerSlots,
         stopping: CancellationToken,
     ) -> Self {
@@ -65,6 +67,7 @@ impl Health {
             audit: Arc::clone(audit),
             liveness: Arc::clone(liveness),
             replicas: Arc::clone(replicas),
+            tables: Arc::clone(tables),
             slots,
             stopping,
             behind: Mutex::default(),
@@ -120,6 +123,7 @@ impl Health {
     /// Returns the problems that need an operator but do not stop the broker from serving.
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings = self.security.warnings(self.clock.now().wall);
+        warnings.extend(self.tables.warnings());
         if self.audit.is_stalled() {
             warnings.push(format!(
                 "audit events are queued in memory, because they cannot be written to {}: that requires a \

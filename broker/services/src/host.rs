@@ -90,6 +90,16 @@ pub(crate) fn memory_limit() -> u64 {
     found.filter(|bytes| *bytes < 1 << 60).unwrap_or(0)
 }
 
+/// Returns the machine's memory in bytes, or the cgroup's limit if that is lower.
+pub(crate) fn usable_memory() -> u64 {
+    let facts = rustix::system::sysinfo();
+    let total = u64::try_from(u128::from(facts.totalram) * u128::from(facts.mem_unit)).unwrap_or(u64::MAX);
+    match memory_limit() {
+        0 => total,
+        limit => limit.min(total),
+    }
+}
+
 /// Returns the bytes read from disk since the start, excluding page cache hits, or 0 if unavailable (proc_pid_io(5)).
 pub(crate) fn bytes_read_from_disk() -> u64 {
     let text = std::fs::read_to_string("/proc/self/io").unwrap_or_default();

@@ -10,6 +10,8 @@ use std::time::Duration;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Inquiry {
     Broker,
+    /// Asks for the URL of the broker's etcd listener. The answer is null if it has none.
+    EtcdUrl,
     /// Asks for the log state of these Raft groups. The answer has one item per group, null if the broker has no
     /// replica.
     Replicas(Vec<u64>),
@@ -59,7 +61,9 @@ impl Inquiry {
         match self {
             // These wait for the disk, or for further brokers.
             Self::Excerpts { .. } | Self::Recovery { .. } => crate::limits::FORWARD_TIMEOUT,
-            Self::Broker | Self::Replicas(_) | Self::Scrub { .. } | Self::Copy(_) => INQUIRY_WAIT,
+            Self::Broker | Self::EtcdUrl | Self::Replicas(_) | Self::Scrub { .. } | Self::Copy(_) => {
+                INQUIRY_WAIT
+            }
         }
     }
 }

@@ -16,6 +16,7 @@ use super::inquiry::{Inquiry, decoded, json_text};
 use super::local_node::LocalNode;
 use super::partitions::Partitions;
 use super::recovery_checks::RecoveryCheck;
+use super::tables::Tables;
 use crate::limits::ROWS_MAX;
 use bytes::Bytes;
 use raftline_common::clock::Clock;
@@ -52,6 +53,7 @@ pub struct Inspection {
     health: Arc<Health>,
     copy_checks: Arc<CopyChecks>,
     recovery: Arc<RecoveryCheck>,
+    etcd_url: Option<String>,
     survey: overview::OverviewCache,
 }
 
@@ -62,8 +64,8 @@ impl Inspection {
         partitions: &Arc<Partitions>,
         liveness: &Arc<BrokerLiveness>,
         health: &Arc<Health>,
-        copy_checks: &Arc<CopyChecks>,
-        recovery: &Arc<RecoveryCheck>,
+        (copy_checks, recovery): (&Arc<CopyChecks>, &Arc<RecoveryCheck>),
+        tables: &Tables,
     ) -> Self {
         Self {
             identity: Arc::clone(&node.identity),
@@ -77,6 +79,7 @@ impl Inspection {
             health: Arc::clone(health),
             copy_checks: Arc::clone(copy_checks),
             recovery: Arc::clone(recovery),
+            etcd_url: tables.options.etcd_url.clone(),
             survey: <_>::default(),
         }
     }
@@ -117,6 +120,7 @@ impl Inspection {
     pub async fn answer_inquiry(self: &Arc<Self>, inquiry: Inquiry) -> (String, Vec<Bytes>) {
         match inquiry {
             Inquiry::Broker => (json_text(&self.own_report()), Vec::new()),
+            Inquiry::EtcdUrl => (json_text(&self.etcd_url), Vec::new()),
             Inquiry::Replicas(groups) => (json_text(&self.own_replicas(groups).await), Vec::new()),
             Inquiry::Excerpts { places, records_max } => {
                 let (excerpts, batches) = self.own_excerpts(&places, records_max).await;

@@ -10,7 +10,7 @@
 //! | Cluster metadata | [`cluster`], [`registration`], `partition_reports`, `remote_metadata`, [`schemas`] |
 //! | Records | [`partitions`], [`batches`], `audit_writer` |
 //! | Replicas and leaders | [`replicas`], [`broker_liveness`], [`leadership`] |
-//! | Consumer groups | `machines`, [`groups`] |
+//! | State machines | `machines`, [`groups`], [`tables`] |
 //! | Checks before data is deleted | `copy_checks`, `disk_loss_check`, `recovery_checks`, `clock_trust` |
 //! | Monitoring | [`health`], [`inspection`], [`metrics`] |
 //!
@@ -48,6 +48,7 @@ mod remote_metadata;
 pub mod replicas;
 pub mod request;
 pub mod schemas;
+pub mod tables;
 #[doc(hidden)]
 pub mod testing;
 

@@ -2,7 +2,6 @@
 
 pub(crate) use raftline_common::limits::READ_BYTES_HELD_MAX;
 pub(crate) use raftline_engine::limits::{INBOX_BYTES_MAX, INBOX_QUEUED_MAX, PRODUCE_KIBIBYTES_MAX};
-pub use raftline_machines::limits::GROUP_RESTART_PAUSE;
 pub(crate) use raftline_peer::limits::{FORWARD_TIMEOUT, PEER_BULK_BYTES_MAX, PEER_CONTROL_BYTES_MAX};
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -56,8 +55,17 @@ pub const REPEATED_LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// A Kafka connection is closed if a partly received request makes no progress for this long.
 pub const KAFKA_FRAME_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The maximum requests queued for one group coordinator. Further requests get `COORDINATOR_LOAD_IN_PROGRESS`.
-pub const GROUP_REQUESTS_MAX: usize = 4096;
+/// The maximum requests queued for one state machine. Further requests get a retriable error.
+pub const MACHINE_REQUESTS_MAX: usize = 4096;
+
+/// The most requests that a state machine handles before it looks at its log again.
+pub(crate) const MACHINE_REQUESTS_AT_ONCE: usize = 256;
+
+/// The most threads that run state machines. A broker uses one for every two cores.
+pub(crate) const MACHINE_THREADS_MAX: usize = 8;
+
+/// How long a request to a table waits for a leader and for its answer, as in etcd.
+pub const TABLE_REQUEST_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// How long a gRPC request waits for a new leader to learn its commit index.
 pub const NEW_LEADER_WAIT: Duration = Duration::from_secs(10);

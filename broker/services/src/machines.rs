@@ -1,45 +1,54 @@
-//! Runs state machines ([`raftline_machines`]) over the partitions of an internal topic, with one task for each
-//! partition that this broker leads.
+//! Runs state machines ([`raftline_machines`]), with one task for each local replica of the topics that they are bound
+//! to.
 //!
-//! This module starts the tasks and routes requests to them. `driver` is the task.
+//! This module starts the tasks and hands requests to them. `driver` is the task, `threads` has the threads that run
+//! the tasks, and `router` reaches the state machines on other brokers.
 
 pub(crate) mod driver;
+pub(crate) mod router;
+pub(crate) mod threads;
 
 use super::local_node::LocalNode;
 use crate::limits;
-use driver::{MachineDriver, QueuedRequest};
-use parking_lot::Mutex;
+use driver::{LoadFailure, MachineDriver, QueuedRequest};
+use parking_lot::{Mutex, RwLock};
 use raftline_common::clock::Clock;
 use raftline_engine::threads::handle::Shards;
 use raftline_engine::view::NodeView;
+use raftline_executor::machine_log::stores_records;
 use raftline_machines::machine::{Freshness, Machine, RuntimeConfig};
-use raftline_proto::ids::{GroupId, NodeId, Term};
-use raftline_proto::metadata::PartitionRecord;
+use raftline_peer::machine_stream::Unanswered;
+use raftline_proto::ids::{GroupId, NodeId, TopicId};
 use raftline_raft::types::Role;
-use raftline_shard::image::TopicImage;
-use std::collections::HashMap;
+use raftline_shard::image::{MetadataImage, TopicImage, Topics};
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
+use threads::MachineThreads;
 use tokio::sync::{mpsc, oneshot};
+use tokio::task::AbortHandle;
 use tokio_util::sync::CancellationToken;
 
 /// The description of one type of state machine.
 pub(crate) struct MachineKind<M> {
     /// The machine's name in log lines.
     pub(crate) name: &'static str,
-    /// The internal topic whose partitions store the machines' state.
-    pub(crate) topic: &'static str,
+    /// A function that decides whether each partition of a topic stores such a machine.
+    pub(crate) is_bound_to: fn(&TopicImage) -> bool,
+    /// Whether the machine needs [`Machine::topics_changed`].
+    pub(crate) follows_topics: bool,
     /// The timeouts and snapshot interval of each partition's state machine.
     pub(crate) pace: RuntimeConfig,
     /// A function that creates a state machine with empty state.
-    pub(crate) make: Box<dyn Fn() -> M + Send + Sync>,
+    pub(crate) make: Box<dyn Fn(&MetadataImage) -> M + Send + Sync>,
 }
 
 /// The running state machines of one type on this broker.
 pub(crate) struct Machines<M: Machine> {
     links: EngineHandles,
     kind: MachineKind<M>,
-    stop: CancellationToken,
-    running: Mutex<HashMap<GroupId, RunningMachine<M>>>,
+    threads: Arc<MachineThreads>,
+    bound: Mutex<BoundTopics>,
+    running: RwLock<HashMap<GroupId, RunningMachine<M>>>,
 }
 
 /// The handles to the shards and their published state that a state machine's task uses.
@@ -63,21 +72,25 @@ impl EngineHandles {
     }
 }
 
-/// The handle of the state machine task that runs for one partition.
-struct RunningMachine<M: Machine> {
-    term: Term,
-    requests: mpsc::Sender<QueuedRequest<M>>,
-    /// A token that is cancelled to stop the state machine's task.
-    ended: CancellationToken,
+/// The topics that store one type of state machine. Only changed topics are examined again.
+#[derive(Default)]
+struct BoundTopics {
+    examined: Topics,
+    bound: BTreeMap<TopicId, Arc<TopicImage>>,
 }
 
-/// The reason why a state machine did not answer a request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum MachineUnavailable {
-    /// This broker does not lead the partition.
-    Elsewhere,
-    /// The machine's request queue is full.
-    Busy,
+/// The handle of one replica's task. Dropping it stops the task.
+struct RunningMachine<M: Machine> {
+    topic: String,
+    requests: mpsc::Sender<QueuedRequest<M>>,
+    failure: LoadFailure,
+    task: AbortHandle,
+}
+
+impl<M: Machine> Drop for RunningMachine<M> {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
 }
 
 impl<M> Machines<M>
@@ -88,105 +101,117 @@ where
     M::Record: Send,
     M::Cursor: Send,
 {
-    /// Creates the set with no running state machines. [`Machines::follow_leaderships`] starts them.
-    pub(crate) fn new(links: EngineHandles, kind: MachineKind<M>, stop: CancellationToken) -> Self {
-        Self { links, kind, stop, running: Mutex::default() }
+    /// Creates the set with no running state machines. [`Machines::follow_metadata`] starts them.
+    pub(crate) fn new(links: EngineHandles, kind: MachineKind<M>, threads: &Arc<MachineThreads>) -> Self {
+        Self {
+            links,
+            kind,
+            threads: Arc::clone(threads),
+            bound: Mutex::default(),
+            running: RwLock::default(),
+        }
     }
 
-    /// Starts and stops state machines as this broker gains and loses the leadership of partitions, until the process
-    /// stops.
-    pub(crate) async fn follow_leaderships(self: Arc<Self>) {
+    /// Starts and stops state machines as this broker gains and loses replicas, until the process stops.
+    pub(crate) async fn follow_metadata(self: Arc<Self>, stop: CancellationToken) {
         let mut changes = self.links.view.changes();
-        loop {
-            changes.borrow_and_update();
+        self.reconcile();
+        while let Some(Ok(())) = stop.run_until_cancelled(changes.changed()).await {
             self.reconcile();
-            let changed = tokio::select! {
-                changed = changes.changed() => changed,
-                () = self.stop.cancelled() => break,
+        }
+        self.running.write().clear();
+    }
+
+    /// Starts and stops state machines so that one runs for each local replica that has records.
+    pub(crate) fn reconcile(&self) {
+        let (view, mut topics) = (&self.links.view, self.bound.lock());
+        let image = view.image();
+        for id in image.topics.changed_since(&topics.examined) {
+            match image.topics.get(id).filter(|topic| (self.kind.is_bound_to)(topic)) {
+                Some(topic) => topics.bound.insert(id, Arc::clone(topic)),
+                None => topics.bound.remove(&id),
             };
-            if changed.is_err() {
-                break;
+        }
+        topics.examined = image.topics.clone();
+        let mut wanted = HashMap::new();
+        for topic in topics.bound.values() {
+            for partition in &topic.partitions {
+                // A replica that is being turned into a witness can still be the leader.
+                let leads = view.leader(partition.group).is_some_and(|known| known.role == Role::Leader);
+                if leads || stores_records(partition, self.links.own) {
+                    wanted.insert(partition.group, topic);
+                }
             }
         }
-        for (_, machine) in self.running.lock().drain() {
-            machine.ended.cancel();
+        let mut running = self.running.write();
+        running.retain(|group, machine| wanted.contains_key(group) && !machine.requests.is_closed());
+        for (group, topic) in wanted {
+            if !running.contains_key(&group) {
+                running.extend(self.start(group, topic, &image).map(|machine| (group, machine)));
+            }
         }
     }
 
-    /// Starts and stops state machines so that one runs for each partition that this broker leads, in its current term.
-    pub(crate) fn reconcile(self: &Arc<Self>) {
-        let topic = self.topic();
-        let partitions = topic.iter().flat_map(|topic| &topic.partitions);
-        let led: HashMap<GroupId, Term> = partitions
-            .filter_map(|partition| {
-                let known = self.links.view.leader(partition.group)?;
-                (known.role == Role::Leader).then_some((partition.group, known.term))
-            })
-            .collect();
-        let mut at_work = self.running.lock();
-        at_work.retain(|group, machine| {
-            let stays = led.get(group) == Some(&machine.term) && !machine.requests.is_closed();
-            if !stays {
-                machine.ended.cancel();
-            }
-            stays
-        });
-        for (group, term) in led {
-            at_work.entry(group).or_insert_with(|| self.start(group, term));
-        }
+    fn start(&self, group: GroupId, topic: &TopicImage, image: &MetadataImage) -> Option<RunningMachine<M>> {
+        let (requests, inbox) = mpsc::channel(limits::MACHINE_REQUESTS_MAX);
+        let driver = MachineDriver::new((topic.id, group), self.links.clone(), &self.kind, image, inbox);
+        let failure = Arc::clone(&driver.failure);
+        let task = self.threads.spawn(group, driver.run())?;
+        Some(RunningMachine { topic: topic.name.clone(), requests, failure, task })
     }
 
-    fn start(self: &Arc<Self>, group: GroupId, term: Term) -> RunningMachine<M> {
-        let (requests, inbox) = mpsc::channel(limits::GROUP_REQUESTS_MAX);
-        let ended = self.stop.child_token();
-        let pump = MachineDriver::new((group, term), self.links.clone(), &self.kind, inbox);
-        let (told, again) = (ended.clone(), Arc::clone(self));
-        tokio::spawn(async move {
-            pump.run(told.clone()).await;
-            if !told.is_cancelled() {
-                // The machine failed while this broker still seems to lead. Start a new one, which reloads the log.
-                tokio::time::sleep(limits::GROUP_RESTART_PAUSE).await;
-                again.reconcile();
-            }
-        });
-        RunningMachine { term, requests, ended }
+    /// Returns the topic name and Raft group of each running machine.
+    pub(crate) fn running(&self) -> Vec<(String, GroupId)> {
+        self.running.read().iter().map(|(group, machine)| (machine.topic.clone(), *group)).collect()
     }
 
-    /// Returns the internal topic, if it exists.
-    pub(crate) fn topic(&self) -> Option<Arc<TopicImage>> {
-        self.links.view.image().topics.named(self.kind.topic).cloned()
+    /// Returns the topic name of each machine that cannot load its log, with the cause.
+    pub(crate) fn failures(&self) -> BTreeMap<String, String> {
+        let running = self.running.read();
+        running
+            .values()
+            .filter_map(|machine| Some((machine.topic.clone(), machine.failure.lock().clone()?)))
+            .collect()
     }
 
-    /// Returns the term and the stop token of a partition's machine, if it runs on this broker.
-    pub(crate) fn running(&self, group: GroupId) -> Option<(Term, CancellationToken)> {
-        self.running.lock().get(&group).map(|machine| (machine.term, machine.ended.clone()))
-    }
-
-    /// Sends a request to a partition's machine, which must run on this broker.
+    /// Sends a request to a partition's machine on this broker, before the returned future is polled.
     ///
     /// # Errors
-    /// Fails if the machine is not running or is overloaded. The request is not known to have had any effect.
+    /// Fails at once, and without any effect, if the machine is not running or is overloaded. The future fails if the
+    /// machine stops before it answers.
+    pub(crate) fn submit(
+        &self,
+        group: GroupId,
+        request: M::Request,
+        freshness: Freshness,
+    ) -> Result<oneshot::Receiver<M::Answer>, NotSubmitted> {
+        let (answer, answered) = oneshot::channel();
+        let running = self.running.read();
+        let machine = running.get(&group).ok_or(NotSubmitted::NoMachine)?;
+        match machine.requests.try_send(QueuedRequest { request, freshness, answer }) {
+            Ok(()) => Ok(answered),
+            Err(mpsc::error::TrySendError::Full(_)) => Err(NotSubmitted::Busy),
+            Err(mpsc::error::TrySendError::Closed(_)) => Err(NotSubmitted::NoMachine),
+        }
+    }
+
+    /// Sends a request to a partition's machine on this broker, and waits for the answer.
     pub(crate) async fn ask(
         &self,
         group: GroupId,
         request: M::Request,
         freshness: Freshness,
-    ) -> Result<M::Answer, MachineUnavailable> {
-        let requests = self.running.lock().get(&group).map(|machine| machine.requests.clone());
-        let (answer, answered) = oneshot::channel();
-        match requests.ok_or(MachineUnavailable::Elsewhere)?.try_send(QueuedRequest {
-            request,
-            freshness,
-            answer,
-        }) {
-            Ok(()) => answered.await.map_err(|_| MachineUnavailable::Elsewhere),
-            Err(mpsc::error::TrySendError::Full(_)) => Err(MachineUnavailable::Busy),
-            Err(mpsc::error::TrySendError::Closed(_)) => Err(MachineUnavailable::Elsewhere),
-        }
+    ) -> Result<M::Answer, Unanswered> {
+        let answered = self.submit(group, request, freshness).or(Err(Unanswered::NotDelivered))?;
+        answered.await.or(Err(Unanswered::OutcomeUnknown))
     }
+}
 
-    /// Returns the leader of a partition of the internal topic, as far as this broker knows.
-    pub(crate) fn leader_of(&self, partition: &PartitionRecord) -> Option<NodeId> {
-        self.links.view.leader(partition.group).and_then(|known| known.leader)
-    }
+/// The reason why a request did not reach a state machine on this broker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum NotSubmitted {
+    /// This broker has no replica of the partition.
+    NoMachine,
+    /// The machine's request queue is full.
+    Busy,
 }

@@ -1,12 +1,13 @@
 //! Collects the broker's metrics for a scrape. A test checks that `docs/metrics.md` lists the same metrics.
 //!
-//! `table` declares every metric. `collector`, `topics`, `groups` and `traffic_shares` read the values, and
+//! `table` declares every metric. `collector`, `topics`, `groups`, `tables` and `traffic_shares` read the values, and
 //! `exposition` formats them.
 
 mod collector;
 pub mod exposition;
 mod groups;
 pub(crate) mod table;
+mod tables;
 mod topics;
 mod traffic_shares;
 
@@ -21,6 +22,7 @@ use super::local_node::LocalNode;
 use super::partitions::Partitions;
 use super::replicas::ReplicaQueries;
 use super::request::Work;
+use super::tables::Tables;
 use raftline_common::clock::Clock;
 use raftline_config::security::Security;
 use raftline_engine::telemetry::counters::DistributionSnapshot;
@@ -59,6 +61,7 @@ pub(crate) struct MetricSources {
     pub(crate) replicas: Arc<ReplicaQueries>,
     pub(crate) security: Arc<Security>,
     pub(crate) slots: ListenerSlots,
+    pub(crate) tables: Arc<Tables>,
 }
 
 impl Metrics {

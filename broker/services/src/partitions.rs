@@ -27,6 +27,7 @@ use raftline_proto::metadata::PartitionRecord;
 use raftline_proto::time::{Monotonic, Timestamp};
 use raftline_shard::controller::internal_topics::is_internal;
 use raftline_shard::image::TopicImage;
+use raftline_shard::topic_configs::tables::is_table;
 use raftline_shard::topic_configs::{TimestampType, timestamp_type};
 use raftline_shard::types::{
     Assurance, DeleteError, DeleteUpTo, Durability, Event, FetchError, FetchRequest, OffsetQuery,
@@ -46,15 +47,27 @@ pub struct Partitions {
     pub(crate) traffic: Traffic,
 }
 
-/// A topic that has been checked to be writable. Clients may not write to internal topics. Every method that changes
+/// A topic that has been checked to be writable. Clients may not write to internal topics or tables. Every method that changes
 /// records takes this type, so the check cannot be skipped.
 #[derive(Clone, Copy, Debug)]
 pub struct Writable<'a>(&'a TopicImage);
 
 impl<'a> Writable<'a> {
-    /// Returns `None` for an internal topic, which only brokers may write.
-    pub fn of(topic: &'a TopicImage) -> Option<Self> {
-        (!is_internal(&topic.name)).then_some(Self(topic))
+    /// Checks that clients may change the topic's records.
+    ///
+    /// # Errors
+    /// Returns the reason for an internal topic or a table, whose records only brokers write.
+    pub fn of(topic: &'a TopicImage) -> Result<Self, String> {
+        let name = &topic.name;
+        if is_internal(name) {
+            Err(format!("`{name}` is an internal topic: only brokers can write to it"))
+        } else if is_table(&topic.configs) {
+            Err(format!(
+                "`{name}` is a table, so its records are read-only: change it with `raftline table put` or etcd's API"
+            ))
+        } else {
+            Ok(Self(topic))
+        }
     }
 
     /// Allows a write to any topic, for records that the broker itself generates.
@@ -295,7 +308,7 @@ impl Partitions {
     /// established: by a leader lease, or by a majority's confirmation. It also works for the metadata group.
     pub async fn barrier(&self, group: GroupId, assurance: Assurance) -> Result<Assurance, FetchError> {
         match self.shards.ask(|request| Event::Barrier { request, group, assurance }).await {
-            Ok(OutReply::Shard(Reply::Assured(assured))) => assured,
+            Ok(OutReply::Shard(Reply::Assured(assured))) => assured.map(|(assurance, _)| assurance),
             Ok(other) => Err(fetch_error(other)),
             Err(Busy) => Err(FetchError::Busy),
         }

@@ -17,7 +17,8 @@ pub struct RequestContext {
     pub client_id: Arc<str>,
     /// The client's socket address.
     pub address: Option<SocketAddr>,
-    /// The listener that received the request: a name from `--kafka`, [`GRPC`], [`HTTP`] or [`BROKERS`].
+    /// The listener that received the request: a name from `--kafka`, [`GRPC`], [`HTTP`], [`ETCD`] or
+    /// [`BROKERS`].
     pub listener: Arc<str>,
     /// The name of the request type in its protocol, such as `ListOffsets` or `CreateTopic`.
     pub api: &'static str,
@@ -74,6 +75,9 @@ pub const GRPC: &str = "GRPC";
 
 /// The listener name of the HTTP API: schemas, metrics, health and the console.
 pub const HTTP: &str = "HTTP";
+
+/// The name of the listener for etcd's clients.
+pub const ETCD: &str = "ETCD-V3";
 
 /// The listener name for connections from other brokers. They use the gRPC port to replicate, and to forward client
 /// requests that they have already authorised.

@@ -25,6 +25,7 @@ pub fn broker(data_dir: &Path) -> Arc<Broker> {
         slots: ListenerSlots::new(1, 1, 1),
         new_topics: new_topics(),
         groups: <_>::default(),
+        tables: <_>::default(),
         broker_session: Duration::ZERO,
         metrics_series_max: 0,
         trace_every: 0,

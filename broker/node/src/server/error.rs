@@ -27,6 +27,9 @@ pub enum ServeError {
     /// The HTTP listener's address cannot be bound.
     #[error("cannot listen for HTTP on {address}: {error}. {}", listen_advice(error, "--http"))]
     ListenForHttp { address: String, error: std::io::Error },
+    /// The etcd listener's address cannot be bound.
+    #[error("cannot listen for etcd's clients on {address}: {error}. {}", listen_advice(error, "--etcd"))]
+    ListenForEtcd { address: String, error: std::io::Error },
     /// A certificate or a key cannot be used.
     #[error(transparent)]
     Security(#[from] FileError),

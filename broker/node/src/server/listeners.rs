@@ -9,7 +9,7 @@ use tokio::net::TcpListener;
 use super::{Ready, ServeError, io};
 use raftline_api_kafka as kafka;
 use raftline_config::security::{AclMode, ListenerSecurity, SecurityConfig};
-use raftline_config::{Config, KafkaListener};
+use raftline_config::{Config, EtcdListener, KafkaListener};
 
 /// The bound sockets of all listeners.
 pub(super) struct Listeners {
@@ -21,13 +21,16 @@ pub(super) struct Listeners {
     pub(super) kafka: Vec<kafka::Listener>,
     /// The HTTP listener and its advertised address.
     pub(super) http: Option<(TcpListener, String)>,
+    /// The etcd listener and its advertised URL.
+    pub(super) etcd: Option<(TcpListener, String)>,
 }
 
 impl Listeners {
     pub(super) fn advertised_addresses(&self) -> Ready {
         let kafka = self.kafka.iter().map(|one| (one.name.clone(), one.advertised.clone())).collect();
         let http = self.http.as_ref().map(|(_, advertised)| advertised.clone());
-        Ready { grpc: self.advertised.clone(), kafka, http }
+        let etcd = self.etcd.as_ref().map(|(_, url)| url.clone());
+        Ready { grpc: self.advertised.clone(), kafka, http, etcd }
     }
 }
 
@@ -37,6 +40,7 @@ pub(super) async fn check_exposure(config: &Config) -> Result<(), ServeError> {
     let security = &config.security;
     let kafka = config.kafka.iter().map(|listener| ("kafka", &listener.bind, listener.security));
     let http = config.http.iter().map(|bind| ("http", bind, security.http));
+    let etcd = config.tables.etcd.iter().map(|listener| ("etcd", &listener.bind, listener.security));
     let binds_strangers = security.acls == AclMode::Enforce
         && !security.allows_without_acl
         && !security.super_users.iter().any(|user| user == raftline_services::request::ANONYMOUS);
@@ -47,6 +51,7 @@ pub(super) async fn check_exposure(config: &Config) -> Result<(), ServeError> {
         .into_iter()
         .chain(kafka)
         .chain(http)
+        .chain(etcd)
         .filter(|(.., listener)| !is_guarded(*listener))
     {
         // A name that does not resolve fails later, when it is bound.
@@ -100,7 +105,27 @@ pub(super) async fn listen(config: &Config) -> Result<Listeners, ServeError> {
     let bound = grpc.local_addr().map_err(|error| io("failed to get the gRPC listener's address", error))?;
     let advertised = config.advertise_grpc.clone().unwrap_or_else(|| advertised(config, bound));
     let (kafka, http) = (listen_for_kafka(config).await?, listen_for_http(config).await?);
-    Ok(Listeners { grpc, bound, advertised, kafka, http })
+    let etcd = listen_for_etcd(config).await?;
+    Ok(Listeners { grpc, bound, advertised, kafka, http, etcd })
+}
+
+async fn listen_for_etcd(config: &Config) -> Result<Option<(TcpListener, String)>, ServeError> {
+    let Some(EtcdListener { bind, advertise, security, is_implied }) = &config.tables.etcd else {
+        return Ok(None);
+    };
+    let socket = match bind_socket(bind).await {
+        Err(_) if *is_implied => bind_socket("127.0.0.1:0").await,
+        bound => bound,
+    };
+    let socket = socket.map_err(|error| ServeError::ListenForEtcd { address: bind.clone(), error })?;
+    let bound =
+        socket.local_addr().map_err(|error| io("failed to get the etcd listener's address", error))?;
+    let advertised = advertise.clone().unwrap_or_else(|| with_port(bind, bound));
+    write_address(&config.data_dir.join(ETCD_ADDRESS_FILE), bound)?;
+    let table = &config.tables.etcd_table;
+    tracing::info!(etcd = %bound, advertised, %security, table, "listening for etcd's clients");
+    let scheme = if security.needs_tls() { "https" } else { "http" };
+    Ok(Some((socket, format!("{scheme}://{advertised}"))))
 }
 
 async fn listen_for_http(config: &Config) -> Result<Option<(TcpListener, String)>, ServeError> {
@@ -155,9 +180,10 @@ fn kafka_address_files(config: &Config, name: &str) -> Vec<PathBuf> {
     files
 }
 
-/// Removes the address files of the Kafka and HTTP listeners.
+/// Removes the address files of the Kafka, HTTP and etcd listeners.
 pub(super) fn remove_addresses(config: &Config) {
     drop(std::fs::remove_file(config.data_dir.join(HTTP_ADDRESS_FILE)));
+    drop(std::fs::remove_file(config.data_dir.join(ETCD_ADDRESS_FILE)));
     for listener in &config.kafka {
         for file in kafka_address_files(config, &listener.name) {
             drop(std::fs::remove_file(file));
@@ -181,7 +207,7 @@ pub(super) fn write_address(path: &Path, bound: SocketAddr) -> Result<(), ServeE
     let written = std::fs::write(&aside, format!("{bound}\n")).and_then(|()| std::fs::rename(&aside, path));
     match written {
         Err(error) if error.kind() == std::io::ErrorKind::StorageFull => {
-            tracing::warn!(file = %path.display(), address = %bound, %error, "failed to write the listener's address \
+            tracing::warn!(file = %path.display(), %bound, %error, "failed to write the listener's address \
                 to a file, because the disk is full. The listener works, but scripts that read the file \
                 cannot find its address");
             Ok(())
@@ -200,6 +226,9 @@ pub const KAFKA_ADDRESS_FILE: &str = "kafka.addr";
 
 /// The file with the HTTP listener's address, if there is such a listener.
 pub const HTTP_ADDRESS_FILE: &str = "http.addr";
+
+/// The file with the etcd listener's address, if there is such a listener.
+pub const ETCD_ADDRESS_FILE: &str = "etcd.addr";
 
 #[cfg(test)]
 mod tests {

@@ -3,6 +3,7 @@
 use super::listeners::Listeners;
 use super::{ServeError, StartupContext, io};
 use crate::limits;
+use raftline_api_grpc::etcd;
 use raftline_api_grpc::forwarding::ForwardingService;
 use raftline_api_grpc::peer_frames::GrpcConnections;
 use raftline_api_grpc::{BrokerService, HealthService, LoginService, middleware::GatedService};
@@ -108,7 +109,22 @@ pub(super) fn start(
     let signposts = Arc::new(ListenerHints::new(clock, told.grpc, &told.kafka, told.http));
     let incoming = Incoming::new(listeners.grpc, Arc::clone(&broker.slots.grpc), config.security.grpc)
         .for_grpc_only(Arc::clone(&signposts));
-    let grpc_server = tokio::spawn(grpc(incoming, broker, peers, engine, clock, stop));
+    let native = grpc(incoming, broker, peers, engine, clock, stop);
+    let etcd = listeners.etcd.zip(config.tables.etcd.as_ref()).map(|((socket, _), listener)| {
+        let incoming = Incoming::new(socket, Arc::clone(&broker.slots.grpc), listener.security);
+        let connections = etcd::connections(incoming, Arc::clone(broker), listener.security);
+        let routes = etcd::routes(broker);
+        http2_server()
+            .max_concurrent_streams(limits::ETCD_STREAMS_PER_CONNECTION_MAX)
+            .add_routes(routes)
+            .serve_with_incoming_shutdown(connections, stop.clone().cancelled_owned())
+    });
+    let grpc_server = tokio::spawn(async {
+        match etcd {
+            Some(etcd) => tokio::try_join!(native, etcd).map(drop),
+            None => native.await,
+        }
+    });
     let kafka_server = tokio::spawn(kafka::serve(
         (listeners.kafka, Arc::clone(&broker.slots.kafka)),
         Arc::clone(broker),
@@ -160,7 +176,7 @@ fn grpc(
         .max_decoding_message_size(of_strangers);
     let forwarding = ForwardingServer::new(ForwardingService(Arc::clone(broker)))
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
-        .max_encoding_message_size(MESSAGE_BYTES_MAX);
+        .max_encoding_message_size(raftline_peer::limits::MACHINE_REPLY_BYTES_MAX);
     let peers = peers.service(
         engine.shards().clone(),
         engine.heartbeat().clone(),
@@ -170,13 +186,8 @@ fn grpc(
     );
     let incoming = GrpcConnections::new(incoming, Arc::clone(broker), peers.clone());
     let peers = PeerServer::new(peers).max_decoding_message_size(MESSAGE_BYTES_MAX);
-    Server::builder()
-        .initial_stream_window_size(limits::HTTP2_STREAM_WINDOW_BYTES)
-        .initial_connection_window_size(limits::HTTP2_CONNECTION_WINDOW_BYTES)
-        .max_frame_size(limits::HTTP2_FRAME_BYTES)
-        .max_concurrent_streams(limits::STREAMS_PER_CONNECTION_MAX)
-        .http2_keepalive_interval(Some(limits::SERVER_PING_INTERVAL))
-        .http2_keepalive_timeout(Some(limits::SERVER_PING_TIMEOUT))
+    http2_server()
+        .add_routes(etcd::routes(broker))
         .add_service(GatedService::for_clients(service, Arc::clone(broker)))
         .add_service(GatedService::for_clients(health, Arc::clone(broker)))
         .add_service(GatedService::for_clients(logins, Arc::clone(broker)))
@@ -184,6 +195,16 @@ fn grpc(
         .add_service(GatedService::for_brokers(peers, Arc::clone(broker)))
         .add_service(GatedService::for_brokers(forwarding, Arc::clone(broker)))
         .serve_with_incoming_shutdown(incoming, stop.clone().cancelled_owned())
+}
+
+fn http2_server() -> Server {
+    Server::builder()
+        .initial_stream_window_size(limits::HTTP2_STREAM_WINDOW_BYTES)
+        .initial_connection_window_size(limits::HTTP2_CONNECTION_WINDOW_BYTES)
+        .max_frame_size(limits::HTTP2_FRAME_BYTES)
+        .max_concurrent_streams(limits::STREAMS_PER_CONNECTION_MAX)
+        .http2_keepalive_interval(Some(limits::SERVER_PING_INTERVAL))
+        .http2_keepalive_timeout(Some(limits::SERVER_PING_TIMEOUT))
 }
 
 #[cfg(test)]

@@ -161,7 +161,10 @@ impl Admission {
 /// quotas. Otherwise an attacker could send them to use up any client id's quota, or to delay all logins.
 fn is_before_login(request: &RequestContext) -> bool {
     &*request.principal == ANONYMOUS
-        && matches!(request.api, "ApiVersions" | "Authenticate" | "Check" | "Watch" | "DescribeHealth")
+        && matches!(
+            request.api,
+            "ApiVersions" | "Authenticate" | "EtcdAuthenticate" | "Check" | "Watch" | "DescribeHealth"
+        )
 }
 
 fn micros(time: Duration) -> u64 {

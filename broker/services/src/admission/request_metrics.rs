@@ -1,6 +1,6 @@
 //! Lock-free counters of the rate, errors and duration of each request type.
 
-use crate::request::{BROKERS, GRPC, HTTP, RequestContext, Work};
+use crate::request::{BROKERS, ETCD, GRPC, HTTP, RequestContext, Work};
 use raftline_engine::telemetry::counters::{Count, Distribution};
 use raftline_engine::telemetry::trace::Trace;
 use raftline_proto::time::Monotonic;
@@ -59,6 +59,7 @@ fn api_index(request: &RequestContext) -> usize {
         GRPC => 1,
         HTTP => 2,
         BROKERS => 3,
+        ETCD => 4,
         _ => 0,
     }
 }
@@ -67,7 +68,7 @@ fn api_index(request: &RequestContext) -> usize {
 const TRACE_PAUSE: Duration = Duration::from_millis(10);
 
 /// The values of the `door` metric label, which names the API that received a request.
-pub(crate) const API_LABELS: [&str; 4] = ["kafka", "grpc", "http", "brokers"];
+pub(crate) const API_LABELS: [&str; 5] = ["kafka", "grpc", "http", "brokers", "etcd"];
 
 /// The size of the hash table of request counters: several times the number of request types. Clients cannot add types,
 /// so it never fills up.

@@ -5,6 +5,7 @@ use crate::cluster::Cluster;
 use crate::forward::Forwarder;
 use crate::limits;
 use crate::local_node::LocalNode;
+use crate::machines::router::{Attempt, MachineRouter};
 use raftline_common::clock::Clock;
 use raftline_engine::threads::controller::{Reason, Refused};
 use raftline_engine::view::NodeView;
@@ -40,11 +41,10 @@ pub struct AllGroups {
     pub missing: usize,
 }
 
-/// The result of one attempt to reach a coordinator.
-enum Attempt {
-    Decided(Result<CoordinatorAnswer, Refused>),
-    /// The request was not executed, and can be sent to another broker.
-    Elsewhere(Refused),
+type GroupAttempt = Attempt<Result<CoordinatorAnswer, Refused>>;
+
+fn elsewhere(refused: Refused) -> GroupAttempt {
+    Attempt::Elsewhere { leader: refused.leader, refusal: Err(refused) }
 }
 
 /// The service that delivers a request to its group's coordinator, on any broker.
@@ -54,6 +54,7 @@ pub struct GroupRouter {
     clock: Clock,
     stop: CancellationToken,
     forwarder: Arc<Forwarder>,
+    router: Arc<MachineRouter>,
     cluster: Arc<Cluster>,
     groups: Arc<GroupCoordinators>,
 }
@@ -62,6 +63,7 @@ impl GroupRouter {
     pub(crate) fn new(
         node: &LocalNode,
         forwarder: &Arc<Forwarder>,
+        router: &Arc<MachineRouter>,
         cluster: &Arc<Cluster>,
         groups: &Arc<GroupCoordinators>,
     ) -> Self {
@@ -71,6 +73,7 @@ impl GroupRouter {
             clock: node.clock,
             stop: node.stop.clone(),
             forwarder: Arc::clone(forwarder),
+            router: Arc::clone(router),
             cluster: Arc::clone(cluster),
             groups: Arc::clone(groups),
         }
@@ -88,23 +91,7 @@ impl GroupRouter {
     ) -> Result<CoordinatorAnswer, Refused> {
         let group = request.group().unwrap_or_default().to_owned();
         let deadline = self.clock.no_later_than(deadline, limits::FORWARD_TIMEOUT);
-        let mut hint = None;
-        loop {
-            let hinted = hint.is_some();
-            let refused = match self.try_group_coordinator(&group, request.clone(), hint.take()).await {
-                Attempt::Decided(decided) => return decided,
-                Attempt::Elsewhere(refused) => refused,
-            };
-            if self.clock.monotonic() >= deadline || self.stop.is_cancelled() {
-                return Err(refused);
-            }
-            // A broker without a replica may name a stale leader. Follow one hint and then wait, so that two brokers
-            // that name each other are not asked in a tight loop.
-            hint = refused.leader.filter(|_| !hinted);
-            if hint.is_none() {
-                self.forwarder.wait_for_change().await;
-            }
-        }
+        self.router.deliver(deadline, |hint| self.try_group_coordinator(&group, request.clone(), hint)).await
     }
 
     /// Fetches a group's offsets, forwarding the request if the coordinator has moved. librdkafka does not retry
@@ -132,12 +119,12 @@ impl GroupRouter {
         group: &str,
         request: GroupRequest,
         hint: Option<NodeId>,
-    ) -> Attempt {
+    ) -> GroupAttempt {
         let own = self.identity.node();
         let mut partition = self.groups.partition_of(group);
         if partition.is_none() {
             if self.view.may_lack_topics(own) {
-                return Attempt::Elsewhere(no_group_coordinator(group, None));
+                return elsewhere(no_group_coordinator(group, None));
             }
             if needs_a_group(&request) {
                 let answer = Err(GroupError::GroupIdNotFound);
@@ -150,22 +137,22 @@ impl GroupRouter {
         let leader = hint.or_else(|| partition.and_then(|partition| self.groups.leader_of(&partition)));
         match leader {
             Some(node) if node == own => match self.groups.ask(request).await {
-                Err(GroupError::NotCoordinator) => Attempt::Elsewhere(no_group_coordinator(group, None)),
+                Err(GroupError::NotCoordinator) => elsewhere(no_group_coordinator(group, None)),
                 answer => Attempt::Decided(Ok(CoordinatorAnswer { answer, coordinator: own })),
             },
             Some(node) => self.ask_other(group, request, node).await,
-            None => Attempt::Elsewhere(no_group_coordinator(group, None)),
+            None => elsewhere(no_group_coordinator(group, None)),
         }
     }
 
-    async fn ask_other(&self, group: &str, request: GroupRequest, node: NodeId) -> Attempt {
+    async fn ask_other(&self, group: &str, request: GroupRequest, node: NodeId) -> GroupAttempt {
         let other = match self.forwarder.connection(node).await {
             Ok(other) => other,
-            Err(refused) => return Attempt::Elsewhere(refused),
+            Err(refused) => return elsewhere(refused),
         };
         match self.forwarder.unless_down(node, other.ask_group(request)).await {
             Some(Ok(GroupAnswer { answer: Err(GroupError::NotCoordinator), coordinator })) => {
-                Attempt::Elsewhere(no_group_coordinator(group, coordinator))
+                elsewhere(no_group_coordinator(group, coordinator))
             }
             Some(Ok(GroupAnswer { answer, .. })) => {
                 Attempt::Decided(Ok(CoordinatorAnswer { answer, coordinator: node }))
@@ -177,7 +164,7 @@ impl GroupRouter {
             // A broker of another cluster is at that address, perhaps only temporarily.
             Some(Err(NoAnswer::Refused(text))) => {
                 self.forwarder.forget(node);
-                Attempt::Elsewhere(Refused { reason: Reason::NotLeader, text, leader: None })
+                elsewhere(Refused { reason: Reason::NotLeader, text, leader: None })
             }
             failed => {
                 self.forwarder.forget(node);
@@ -185,9 +172,9 @@ impl GroupRouter {
                     Some(Err(NoAnswer::OutcomeUnknown(status))) => Some(status),
                     _ => None,
                 };
-                tracing::debug!(%node, ?status, "the group's coordinator did not answer");
+                tracing::debug!(broker = %node, ?status, "the group's coordinator did not answer");
                 let text = format!(
-                    "node {node}, the coordinator of group `{}`, did not answer, so the request may or may not \
+                    "broker {node}, the coordinator of group `{}`, did not answer, so the request may or may not \
                      have taken effect: check, then try again",
                     DisplayName(group)
                 );
@@ -237,7 +224,7 @@ impl GroupRouter {
                 failed => {
                     self.forwarder.forget(node);
                     let status = failed.and_then(Result::err);
-                    tracing::debug!(%node, ?status, "a broker did not list its groups");
+                    tracing::debug!(broker = %node, ?status, "a broker did not list its groups");
                 }
             }
         }
@@ -270,7 +257,7 @@ pub fn no_group_coordinator(group: &str, coordinator: Option<NodeId>) -> Refused
     let group = DisplayName(group);
     let text = match coordinator {
         Some(node) => format!(
-            "group `{group}` is coordinated by node {node}, not by this broker: send the request to that node"
+            "group `{group}` is coordinated by broker {node}, not by this broker: send the request to that broker"
         ),
         None => format!(
             "group `{group}` has no coordinator at the moment (an election is under way, or no majority of its \

@@ -2,6 +2,7 @@
 
 use super::super::machines::EngineHandles;
 use super::super::machines::driver::{MachineDriver, QueuedRequest};
+use super::super::machines::threads::MachineThreads;
 use super::{GroupCoordinators, kind};
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -54,6 +55,10 @@ struct Log {
     is_uncommitted: bool,
     /// The number of requests for the replica's state.
     descriptions: usize,
+    /// If true, the replica is a follower.
+    follows: bool,
+    /// The reads that wait for new records.
+    parked: Vec<FetchRequest>,
     /// If true, the shard processes nothing, as when its disk hangs.
     is_hung: bool,
 }
@@ -129,7 +134,8 @@ impl FakeShard {
     /// Starts a new coordinator over the log.
     fn coordinator(&self) -> Coordinator {
         let (requests, inbox) = mpsc::channel(100);
-        let view = Arc::new(NodeView::default());
+        let view = view();
+        view.set_leader(GROUP, GroupLeader { term: TERM, leader: Some(NodeId(1)), role: Role::Leader });
         let config = GroupsConfig {
             initial_rebalance_delay: Duration::ZERO,
             commit_timeout: self.commit_timeout,
@@ -137,10 +143,9 @@ impl FakeShard {
         };
         let links =
             EngineHandles { shards: self.shards.clone(), view, clock: Clock::start(), own: NodeId(1) };
-        let pump = MachineDriver::new((GROUP, TERM), links, &kind(&config), inbox);
-        let vacate = CancellationToken::new();
-        let ended = tokio::spawn(pump.run(vacate.clone()));
-        Coordinator { requests, vacate, ended }
+        let driver =
+            MachineDriver::new((TopicId(1), GROUP), links, &kind(&config), &MetadataImage::default(), inbox);
+        Coordinator { requests, ended: tokio::spawn(driver.run()) }
     }
 }
 
@@ -190,6 +195,8 @@ fn serve(
                     replies.push((request, produced(log, &batch)));
                 }
             }
+            let parked = std::mem::take(&mut log.parked).into_iter();
+            replies.extend(parked.filter_map(|fetch| decide(Event::Fetch(fetch), log)));
             replies.extend(submissions.drain(..).filter_map(|submission| decide(submission.event, log)));
         }
         for (request, reply) in replies {
@@ -221,12 +228,17 @@ fn decide(event: Event<Payload>, log: &mut Log) -> Option<(RequestId, OutReply)>
             log.descriptions += 1;
             let mut description = Box::new(description(end));
             description.commit = if log.is_uncommitted { Index(8) } else { Index(9) };
+            description.role = if log.follows { Role::Follower } else { Role::Leader };
             Some((request, OutReply::Described { description, log_bytes: 0 }))
         }
         Event::ListOffset { request, query: OffsetQuery::LatestIn(TERM), .. } => {
             Some((request, OutReply::Shard(Reply::Offset(Ok(end)))))
         }
         Event::ReadSnapshot { request, .. } => Some((request, OutReply::Shard(Reply::NoSnapshot))),
+        Event::Fetch(fetch) if fetch.from >= end => {
+            log.parked.push(fetch);
+            None
+        }
         Event::Fetch(FetchRequest { request, from, .. }) => {
             log.reads += usize::from(from == Offset::ZERO);
             let is_at =
@@ -275,7 +287,6 @@ fn description(end: Offset) -> ReplicaDescription {
 
 struct Coordinator {
     requests: mpsc::Sender<QueuedRequest<Groups>>,
-    vacate: CancellationToken,
     ended: tokio::task::JoinHandle<()>,
 }
 
@@ -315,7 +326,7 @@ impl Coordinator {
     }
 
     async fn end(self) {
-        self.vacate.cancel();
+        drop(self.requests);
         self.ended.await.expect("it ends");
     }
 }
@@ -437,7 +448,7 @@ async fn a_rejected_append_does_not_stop_the_coordinator() {
     assert_eq!(coordinator.committed("group").await, 9);
     coordinator.end().await;
     let log = shard.log.lock();
-    assert_eq!((log.records().len(), log.reads), (2, 1), "two commits, and the log was read once");
+    assert_eq!((log.records().len(), log.reads), (2, 0), "two commits, and the log was never reloaded");
 }
 
 /// While the other replicas' disks are full, consumer groups keep their members and offset commits get a retriable
@@ -456,25 +467,30 @@ async fn a_stuck_append_fails_commits_but_keeps_the_coordinator_running() {
     }
     assert!(!coordinator.ended.is_finished());
     shard.log.lock().is_stuck = false;
-    coordinator.ended.await.expect("the coordinator stops by itself");
-    assert_eq!(shard.coordinator().committed("group").await, 6, "the first commit was appended late");
+    shard.until(|log| log.reads > 0).await;
+    assert_eq!(coordinator.committed("group").await, 6, "the first commit was appended late");
 }
 
-/// The coordinator must reload its log to learn whether the append happened.
+/// The coordinator must read its log to learn whether the append happened.
 #[tokio::test]
-async fn an_append_with_an_unknown_outcome_stops_the_coordinator() {
+async fn an_append_with_an_unknown_outcome_makes_the_coordinator_read_the_log() {
     let shard = FakeShard::start();
     let coordinator = shard.coordinator();
     coordinator.committed("group").await;
     shard.log.lock().refusal = Some(ProduceError::TimedOut);
     assert_eq!(coordinator.ask(commit("group", 5)).await, Err(GroupError::NotCoordinator));
-    coordinator.ended.await.expect("the coordinator stops by itself");
+    assert_eq!(
+        coordinator.committed("group").await,
+        -1,
+        "it leads again, without the write that did not commit"
+    );
 }
 
 #[tokio::test]
 async fn the_log_is_loaded_only_when_fully_committed() {
     let shard = FakeShard::start();
     shard.log.lock().is_uncommitted = true;
+    shard.log.lock().append(&batch(&[earlier_offset("one", 7)]));
     let coordinator = shard.coordinator();
     shard.until(|log| log.descriptions >= 3).await;
     {
@@ -493,7 +509,7 @@ async fn requests_get_a_retriable_error_while_the_disk_hangs() {
     let coordinator = shard.coordinator();
     assert_eq!(coordinator.ask(commit("group", 5)).await, Err(GroupError::CoordinatorLoadInProgress));
     shard.log.lock().is_hung = false;
-    shard.until(|log| log.reads > 0).await;
+    assert_eq!(coordinator.committed("group").await, -1);
     coordinator.end().await;
 }
 
@@ -509,26 +525,32 @@ fn view() -> Arc<NodeView> {
 }
 
 #[tokio::test]
-async fn each_term_starts_a_new_coordinator() {
+async fn a_follower_that_is_elected_serves_without_reloading() {
     let shard = FakeShard::start();
+    let earlier = shard.coordinator();
+    assert!(earlier.ask_when_ready(commit("group", 5)).await.is_ok());
+    earlier.end().await;
+    shard.log.lock().follows = true;
     let (view, stop) = (view(), CancellationToken::new());
-    let config = GroupsConfig::default();
-    let own = NodeId(1);
-    let links =
-        EngineHandles { shards: shard.shards.clone(), view: Arc::clone(&view), clock: Clock::start(), own };
-    let coordinators = Arc::new(GroupCoordinators::new(links, config, stop.clone()));
-    let term_now = |term: Option<Term>| {
-        let role = if term.is_some() { Role::Leader } else { Role::Follower };
-        let term = term.unwrap_or(Term(9));
-        view.set_leader(GROUP, GroupLeader { term, leader: Some(NodeId(1)), role });
-        coordinators.machines.reconcile();
-        coordinators.machines.running(GROUP)
+    let set_role = |role| {
+        view.set_leader(GROUP, GroupLeader { term: TERM, leader: Some(NodeId(1)), role });
+        view.changed();
     };
-    let (term, first) = term_now(Some(TERM)).expect("it coordinates");
-    assert!(term == TERM && !first.is_cancelled());
-    // The broker lost and regained the leadership, so another leader may have appended in between.
-    let (term, second) = term_now(Some(Term(7))).expect("it coordinates again");
-    assert!(term == Term(7) && first.is_cancelled() && !second.is_cancelled());
-    assert!(term_now(None).is_none() && second.is_cancelled());
+    set_role(Role::Follower);
+    let links = EngineHandles {
+        shards: shard.shards.clone(),
+        view: Arc::clone(&view),
+        clock: Clock::start(),
+        own: NodeId(1),
+    };
+    let threads = Arc::new(MachineThreads::new(stop.clone()));
+    let coordinators = GroupCoordinators::new(links, GroupsConfig::default(), &threads);
+    coordinators.machines.reconcile();
+    shard.until(|log| log.reads == 1 && !log.parked.is_empty()).await;
+    assert_eq!(coordinators.ask(commit("group", 6)).await, Err(GroupError::NotCoordinator));
+    shard.log.lock().follows = false;
+    set_role(Role::Leader);
+    while coordinators.ask(commit("group", 6)).await == Err(GroupError::CoordinatorLoadInProgress) {}
+    assert_eq!((shard.until(|log| log.end == 2).await.len(), shard.log.lock().reads), (2, 1));
     stop.cancel();
 }

@@ -1,19 +1,22 @@
-//! The task that drives one partition's state machine: it feeds events to the [`Runtime`] and performs the resulting
+//! The task that drives one replica's state machine: it feeds events to the [`Runtime`] and performs the resulting
 //! actions.
 
 use super::{EngineHandles, MachineKind};
+use crate::limits::MACHINE_REQUESTS_AT_ONCE;
+use parking_lot::Mutex;
 use raftline_engine::threads::handle::ReplySink;
+use raftline_engine::view::GroupLeader;
 use raftline_executor::machine_log;
 use raftline_executor::payload::OutReply;
 use raftline_machines::machine::{Freshness, Machine};
-use raftline_machines::runtime::{Action, Halt, LogRequest, Runtime, RuntimeEvent};
-use raftline_proto::ids::{GroupId, Term};
-use raftline_shard::image::Topics;
-use raftline_shard::types::{FetchError, ProduceError, RequestId};
-use std::collections::HashMap;
+use raftline_machines::runtime::{Action, LogReply, LogRequest, Runtime, RuntimeEvent, Ticket};
+use raftline_proto::ids::{GroupId, TopicId};
+use raftline_raft::types::Role;
+use raftline_shard::image::{MetadataImage, Topics};
+use raftline_shard::types::{ProduceError, RequestId};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio_util::sync::CancellationToken;
 
 /// A queued request, with the channel for its answer.
 pub(crate) struct QueuedRequest<M: Machine> {
@@ -22,217 +25,209 @@ pub(crate) struct QueuedRequest<M: Machine> {
     pub(crate) answer: oneshot::Sender<M::Answer>,
 }
 
-/// The task that runs one partition's state machine for one Raft term.
+/// The reason why a state machine cannot load its log, while there is one.
+pub(crate) type LoadFailure = Arc<Mutex<Option<String>>>;
+
+/// The task that runs the state machine of one local replica.
 pub(crate) struct MachineDriver<M: Machine> {
+    topic: TopicId,
     group: GroupId,
     links: EngineHandles,
     /// The machine's name in log lines.
     name: &'static str,
     /// A receiver that wakes when the metadata, a leader or a peer's liveness changes.
     changes: watch::Receiver<u64>,
-    /// The cluster's topics as last reported to the state machine.
-    topics: Topics,
+    /// The partition's leadership as last reported to the runtime.
+    leadership: Option<GroupLeader>,
+    /// The cluster's topics as last reported to the state machine, or `None` if the machine does not need them.
+    topics: Option<Topics>,
     /// True if the metadata may have changed since `topics` was updated.
-    is_behind: bool,
+    are_topics_stale: bool,
     runtime: Runtime<M>,
     actions: Vec<Action<M::Answer>>,
     inbox: mpsc::Receiver<QueuedRequest<M>>,
-    waiting: HashMap<RequestId, oneshot::Sender<M::Answer>>,
+    waiting: foldhash::HashMap<RequestId, oneshot::Sender<M::Answer>>,
     next_request: u64,
-    /// The pending reply to the state machine's latest request to read or append to its partition's log.
-    log: Option<oneshot::Receiver<OutReply>>,
-    /// The pending reply to [`LogRequest::Confirm`], which runs concurrently with other requests to the log.
-    confirmation: Option<oneshot::Receiver<OutReply>>,
+    /// The channel for the shard's replies, each tagged with its [`Ticket`].
+    reply_sender: mpsc::UnboundedSender<(u64, OutReply)>,
+    replies: mpsc::UnboundedReceiver<(u64, OutReply)>,
+    pub(crate) failure: LoadFailure,
 }
 
 impl<M: Machine> MachineDriver<M> {
     pub(crate) fn new(
-        (group, term): (GroupId, Term),
+        (topic, group): (TopicId, GroupId),
         links: EngineHandles,
         kind: &MachineKind<M>,
+        image: &MetadataImage,
         inbox: mpsc::Receiver<QueuedRequest<M>>,
     ) -> Self {
-        let (now, mut actions) = (links.clock.now(), Vec::new());
-        let runtime = Runtime::new((kind.make)(), term, kind.pace, now, &mut actions);
-        let changes = links.view.changes();
+        let mut actions = Vec::new();
+        let runtime = Runtime::new((kind.make)(image), kind.pace, links.clock.now(), &mut actions);
+        let (reply_sender, replies) = mpsc::unbounded_channel();
         Self {
+            topic,
             group,
+            changes: links.view.changes(),
             links,
             name: kind.name,
-            changes,
-            topics: Topics::default(),
-            is_behind: true,
+            leadership: None,
+            topics: kind.follows_topics.then(Topics::default),
+            are_topics_stale: true,
             runtime,
             actions,
             inbox,
-            waiting: HashMap::new(),
+            waiting: <_>::default(),
             next_request: 0,
-            log: None,
-            confirmation: None,
+            reply_sender,
+            replies,
+            failure: Arc::default(),
         }
     }
 
-    /// Runs the state machine until it is stopped or fails. Waiting requests then get an error that makes their clients
-    /// look for the partition's leader again.
-    pub(crate) async fn run(mut self, ended: CancellationToken) {
-        let halted = tokio::select! {
-            halted = self.lead() => halted,
-            () = ended.cancelled() => Halt::Deposed,
-        };
-        let (partition, term, name) = (self.links.view.name_of(self.group), self.runtime.term(), self.name);
-        match halted {
-            Halt::Deposed => tracing::debug!(partition, %term, "the {name} is no longer the leader"),
-            Halt::Append(_) => tracing::info!(partition, %term, %halted, "the {name} is restarting"),
-            Halt::Log(_) => tracing::error!(partition, %term, %halted, "the {name} failed to load its log, \
-                so it cannot serve the requests that depend on this partition"),
-        }
-        self.runtime.end(&mut self.actions);
-        for action in std::mem::take(&mut self.actions) {
-            if let Action::Respond { request, answer } = action {
-                self.respond(request, answer);
-            }
-        }
-        // Dropping the inbox and the remaining senders fails all other requests.
-    }
-
-    async fn lead(&mut self) -> Halt {
-        self.refresh_topics();
+    /// Runs the state machine until its inbox is closed. If the task ends or is aborted, the answer channels of the
+    /// waiting requests close.
+    pub(crate) async fn run(mut self) {
+        self.refresh_view();
+        let mut requests = Vec::new();
         loop {
-            if let Err(halted) = self.perform_actions() {
-                return halted;
+            let now = self.links.clock.now();
+            if self.runtime.next_deadline().is_some_and(|at| at <= now.monotonic) {
+                self.runtime.tick(now, self.links.view.is_clock_doubted(), &mut self.actions);
             }
-            if let Err(halted) = self.step().await {
-                return halted;
+            self.perform_actions();
+            let wait = self.runtime.next_deadline().map(|at| at.since(now.monotonic));
+            tokio::select! {
+                count = self.inbox.recv_many(&mut requests, MACHINE_REQUESTS_AT_ONCE) => match count {
+                    0 => return,
+                    _ => self.handle_requests(&mut requests),
+                },
+                Some((ticket, reply)) = self.replies.recv() => {
+                    let now = self.links.clock.now();
+                    machine_log::answered(&mut self.runtime, now, (Ticket(ticket), reply), &mut self.actions);
+                }
+                Ok(()) = self.changes.changed() => self.refresh_view(),
+                () = tokio::time::sleep(wait.unwrap_or(Duration::MAX)), if wait.is_some() => {}
             }
+        }
+    }
+
+    fn handle_requests(&mut self, requests: &mut Vec<QueuedRequest<M>>) {
+        // The client may have seen newer metadata, and an offset commit must not outlive its topic.
+        if self.changes.has_changed().unwrap_or_default() {
+            self.refresh_view();
+        }
+        self.refresh_topics();
+        let now = self.links.clock.now();
+        for QueuedRequest { request, freshness, answer } in requests.drain(..) {
+            self.next_request += 1;
+            self.waiting.insert(RequestId(self.next_request), answer);
+            self.runtime.handle_request(
+                now,
+                RequestId(self.next_request),
+                request,
+                freshness,
+                &mut self.actions,
+            );
         }
     }
 
-    /// Waits for one event and handles it: a request, a reply from the log, a change of metadata or leaders, or a
-    /// deadline.
-    async fn step(&mut self) -> Result<(), Halt> {
-        let now = self.links.clock.monotonic();
-        let wait = self.runtime.next_deadline().map(|at| at.since(now));
-        tokio::select! {
-            asked = self.inbox.recv() => {
-                let Some(QueuedRequest { request, freshness, answer }) = asked else { return Err(Halt::Deposed) };
-                // The client may have seen newer metadata, and an offset commit must not outlive its topic.
-                self.refresh_topics();
-                let id = RequestId(self.next_request);
-                self.next_request += 1;
-                self.waiting.insert(id, answer);
-                self.runtime.handle_request(self.links.clock.now(), id, request, freshness, &mut self.actions);
-            }
-            reply = answered(&mut self.log) => self.handle_reply(reply)?,
-            reply = answered(&mut self.confirmation) => self.handle_reply(reply)?,
-            changed = self.changes.changed() => {
-                changed.map_err(|_| Halt::Deposed)?;
-                self.is_behind = true;
-                self.refresh_topics();
-            }
-            () = tokio::time::sleep(wait.unwrap_or(Duration::MAX)), if wait.is_some() => {
-                self.runtime.tick(self.links.clock.now(), self.links.view.is_clock_doubted(), &mut self.actions);
-            }
-        }
-        Ok(())
-    }
-
-    fn handle_reply(&mut self, reply: Option<OutReply>) -> Result<(), Halt> {
-        let reply = reply.ok_or(Halt::Deposed)?;
-        machine_log::answered(&mut self.runtime, self.links.clock.now(), reply, &mut self.actions)
-    }
-
-    /// Performs the actions that the state machine's runtime has requested, in order, including any further actions
-    /// that result from them.
-    fn perform_actions(&mut self) -> Result<(), Halt> {
+    /// Performs the actions that the runtime has requested, in order, including any further actions that result from
+    /// them.
+    fn perform_actions(&mut self) {
         while !self.actions.is_empty() {
             for action in std::mem::take(&mut self.actions) {
                 match action {
-                    Action::Ask(question) => self.ask(question)?,
-                    Action::Respond { request, answer } => self.respond(request, answer),
-                    Action::Report(news) => self.report(&news),
+                    Action::Ask(ticket, question) => self.ask(ticket, question),
+                    // The client may have disconnected.
+                    Action::Respond { request, answer } => {
+                        drop(self.waiting.remove(&request).map(|sender| sender.send(answer)));
+                    }
+                    Action::Report(event) => self.report(event),
                 }
             }
         }
-        Ok(())
     }
 
-    fn ask(&mut self, question: LogRequest) -> Result<(), Halt> {
-        let confirms = question == LogRequest::Confirm;
-        let is_append = matches!(question, LogRequest::Append { .. } | LogRequest::WriteSnapshot { .. });
-        let event = machine_log::event(question, (self.group, self.runtime.term()), self.links.clock.now());
-        let (sender, answer) = oneshot::channel();
-        let asked = event.and_then(|event| {
-            self.links.shards.request(ReplySink::One(sender), event).map_err(|_| ProduceError::Busy)
-        });
-        match asked {
-            Ok(_) if confirms => self.confirmation = Some(answer),
-            Ok(_) => self.log = Some(answer),
-            Err(_) if confirms => {
-                self.runtime.confirmed(self.links.clock.now(), &Err(FetchError::Busy), &mut self.actions)
-            }
-            Err(error) if is_append => {
-                self.runtime.appended(self.links.clock.now(), Err(error), &mut self.actions)?
-            }
-            Err(_) => return Err(Halt::Deposed),
-        }
-        Ok(())
-    }
-
-    fn respond(&mut self, request: RequestId, answer: M::Answer) {
-        if let Some(sender) = self.waiting.remove(&request) {
-            // The client may have disconnected.
-            let _ = sender.send(answer);
+    fn ask(&mut self, ticket: Ticket, question: LogRequest) {
+        let now = self.links.clock.now();
+        let sink = ReplySink::Stream { replies: self.reply_sender.clone(), tag: ticket.0 };
+        let event = machine_log::event(question, self.group, now);
+        if let Err(error) =
+            event.and_then(|event| self.links.shards.request(sink, event).or(Err(ProduceError::Busy)))
+        {
+            // The runtime treats this reply as a failure of any kind of request.
+            self.runtime.answered(now, ticket, LogReply::Appended(Err(error)), &mut self.actions);
         }
     }
 
-    fn report(&self, news: &RuntimeEvent) {
-        let (partition, term, name) = (self.links.view.name_of(self.group), self.runtime.term(), self.name);
-        match news {
-            RuntimeEvent::Leads { records, restored, took } => {
-                tracing::info!(
-                    partition,
-                    %term,
-                    restored,
-                    records,
-                    ?took,
-                    "the {name} leads its partition and has loaded its state"
-                );
-            }
+    fn report(&self, event: RuntimeEvent) {
+        let (partition, name) = (self.links.view.name_of(self.group), self.name);
+        let term = self.leadership.map(|known| tracing::field::display(known.term));
+        match event {
+            RuntimeEvent::Leads { records, restored, took } => tracing::info!(
+                partition,
+                term,
+                restored,
+                records,
+                ?took,
+                "the {name} leads its partition and has loaded its state"
+            ),
             RuntimeEvent::Rewrites { batches } => tracing::info!(
-                partition, %term, batches, "the {name} is converting records that an earlier Raftline \
-                     version wrote to the current format"
+                partition,
+                term,
+                batches,
+                "the {name} is converting records that an earlier Raftline version wrote to \
+                     the current format"
             ),
             RuntimeEvent::CannotWrite { why } => tracing::warn!(
-                partition, %term, why,
+                partition,
+                term,
+                why,
                 "the {name} cannot write to its log: changes are rejected with a retriable error until it can"
             ),
-            RuntimeEvent::WritesAgain => tracing::info!(partition, %term, "the {name} can write again"),
+            RuntimeEvent::WritesAgain => tracing::info!(partition, term, "the {name} can write again"),
+            RuntimeEvent::Reloads(why) => {
+                tracing::info!(partition, "the {name} is loading its state again, because {why}");
+            }
+            RuntimeEvent::CannotLoad(why) => {
+                tracing::error!(partition, "the {name} cannot serve requests on this broker, because {why}");
+                *self.failure.lock() = Some(why);
+            }
+            RuntimeEvent::LoadsAgain => {
+                tracing::info!(partition, "the {name} has loaded its state, and serves requests again");
+                *self.failure.lock() = None;
+            }
+        }
+    }
+
+    /// Reports the current configs, topics and leadership to the runtime.
+    fn refresh_view(&mut self) {
+        self.changes.mark_unchanged();
+        if let Some(topic) = self.links.view.image().topics.get(self.topic) {
+            self.runtime.configure(&topic.configs);
+        }
+        self.are_topics_stale = true;
+        self.refresh_topics();
+        let leadership = self.links.view.leader(self.group);
+        if std::mem::replace(&mut self.leadership, leadership) != leadership {
+            let elected = leadership.filter(|known| known.role == Role::Leader).map(|known| known.term);
+            self.runtime.leadership_changed(self.links.clock.now(), elected, &mut self.actions);
         }
     }
 
     /// Reports changed topics to the state machine, but only once this broker's list of topics is complete.
     fn refresh_topics(&mut self) {
-        self.is_behind |= self.changes.has_changed().unwrap_or_default();
-        if !self.is_behind || self.links.view.may_lack_topics(self.links.own) {
+        let Some(reported) = self.topics.as_mut().filter(|_| self.are_topics_stale) else { return };
+        if self.links.view.may_lack_topics(self.links.own) {
             return;
         }
-        self.is_behind = false;
-        self.changes.mark_unchanged();
-        let topics = self.links.view.image().topics.clone();
-        let before = std::mem::replace(&mut self.topics, topics);
-        let changed = machine_log::changed_topics(&before, &self.topics);
+        self.are_topics_stale = false;
+        let before = std::mem::replace(reported, self.links.view.image().topics.clone());
+        let changed = machine_log::changed_topics(&before, reported);
         // Other metadata changes, such as new brokers or producer ids, do not concern the machine.
         if !changed.is_empty() {
             self.runtime.topics_changed(self.links.clock.now(), changed, &mut self.actions);
         }
     }
-}
-
-/// Waits for the pending reply and clears it. Returns `None` if the shard has stopped, and never returns if nothing is
-/// pending.
-async fn answered(log: &mut Option<oneshot::Receiver<OutReply>>) -> Option<OutReply> {
-    let Some(answer) = log.as_mut() else { return std::future::pending().await };
-    let reply = answer.await;
-    *log = None;
-    reply.ok()
 }

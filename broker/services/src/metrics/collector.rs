@@ -70,6 +70,7 @@ impl Metrics {
         let _ = tokio::time::timeout(limits::ENDS_WAIT, of_shards).await;
         self.gather_host(&mut found);
         self.gather_groups(&mut found).await;
+        self.gather_tables(&mut found).await;
         METRICS.iter().map(|key| (key, found.0.remove(key.name).unwrap_or_default())).collect()
     }
 

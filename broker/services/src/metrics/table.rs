@@ -31,7 +31,7 @@ const fn key(
 }
 
 /// All metrics, in output order.
-pub(crate) const METRICS: [MetricKey; 86] = [
+pub(crate) const METRICS: [MetricKey; 94] = [
     key("raftline_build_info", Gauge, &["version"], "Always 1. The label holds the broker's version."),
     key(
         "raftline_brokers",
@@ -138,7 +138,7 @@ pub(crate) const METRICS: [MetricKey; 86] = [
         Histogram,
         &["door", "work"],
         "Time from accepting a request until its response is ready, including the time that a fetch waits \
-         for records. The label `door` is the API: kafka, grpc, http or brokers. The label `work` is the \
+         for records. The label `door` is the API: kafka, grpc, etcd, http or brokers. The label `work` is the \
          kind of request: produce, fetch, groups, describe or alter.",
     ),
     key(
@@ -471,6 +471,34 @@ pub(crate) const METRICS: [MetricKey; 86] = [
     key("process_open_fds", Gauge, &[], "Number of open file descriptors."),
     key("process_max_fds", Gauge, &[], "Maximum number of open file descriptors."),
     key("process_threads", Gauge, &[], "Threads of the process."),
+    key(
+        "raftline_tables_memory_used_bytes",
+        Gauge,
+        &[],
+        "Estimated memory of all table replicas on this broker, with their history.",
+    ),
+    key("raftline_tables_memory_max_bytes", Gauge, &[], "The value of --table-memory."),
+    key(
+        "raftline_table_bytes",
+        Gauge,
+        &["table"],
+        "Bytes that count against the table's quota. Only the largest tables get series.",
+    ),
+    key("raftline_table_quota_bytes", Gauge, &["table"], "The table's raftline.table.quota.bytes."),
+    key("raftline_table_keys", Gauge, &["table"], "Keys in this broker's replica of the table."),
+    key("raftline_table_leases", Gauge, &["table"], "Leases in this broker's replica of the table."),
+    key(
+        "raftline_table_revision",
+        Gauge,
+        &["table"],
+        "The last revision that this broker's replica of the table has applied.",
+    ),
+    key(
+        "raftline_table_waiting_watches",
+        Gauge,
+        &["table"],
+        "Watches that wait for a change at this broker's replica of the table.",
+    ),
 ];
 
 #[cfg(test)]

@@ -1,0 +1,204 @@
+//! The access of one gRPC call to its table: permissions, quotas, response headers, and the end of streams.
+
+use super::errors;
+use crate::errors::denial_status;
+use crate::limits::{LEADERLESS_WAIT, WATCH_POLL_WAIT_MS};
+use crate::message_reader::ReaderExtension;
+use crate::middleware::context;
+use futures_util::stream::try_unfold;
+use prost::Message;
+use raftline_machines::tables::{Operation, Outcome, TableError};
+use raftline_proto::TABLE_HEADER;
+use raftline_proto::access::{self, QuotaKind, Resource};
+use raftline_proto::etcdserverpb::ResponseHeader;
+use raftline_proto::ids::GroupId;
+use raftline_proto::table::{Usage, UsageRequest, WatchEvents, WatchPoll};
+use raftline_services::broker::Broker;
+use raftline_services::cluster::TopicError;
+use raftline_services::request::{ETCD, RequestContext};
+use raftline_services::tables::OpenError;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout_at};
+use tokio_stream::Stream;
+use tonic::{Request, Status};
+
+/// The permissions on the table's topic that a call needs.
+pub(super) type Needs = &'static [access::Operation];
+
+pub(super) const DESCRIBE: Needs = &[access::Operation::Describe];
+pub(super) const READ: Needs = &[access::Operation::Read];
+pub(super) const WRITE: Needs = &[access::Operation::Write];
+pub(super) const READ_WRITE: Needs = &[access::Operation::Read, access::Operation::Write];
+
+/// An authorised call, and its table.
+pub(super) struct TableCall {
+    pub broker: Arc<Broker>,
+    pub context: Arc<RequestContext>,
+    pub group: GroupId,
+    name: String,
+    needs: Needs,
+    /// Whether the client wants its stream ended when the table has no leader.
+    requires_leader: bool,
+}
+
+/// Sends an operation to a call's table, and unwraps the response of the same type.
+macro_rules! ask {
+    ($call:expr, $kind:ident($request:expr)) => {
+        match $call.ask(raftline_machines::tables::Operation::$kind($request)).await {
+            Ok(raftline_machines::tables::Outcome::$kind(mut response)) => {
+                response.header = $call.header(response.header.map_or(0, |header| header.revision));
+                Ok(response)
+            }
+            Ok(_) => Err($crate::etcd::errors::unexpected()),
+            Err(error) => Err($crate::etcd::errors::of_table(error)),
+        }
+    };
+}
+pub(super) use ask;
+
+impl TableCall {
+    /// Checks the permissions of a request, and finds its table. Returns the call and the request's message.
+    pub async fn open<T>(
+        broker: &Arc<Broker>,
+        request: Request<T>,
+        needs: Needs,
+    ) -> Result<(Self, T), Status> {
+        let (context, (headers, _, message)) = (context(&request)?, request.into_parts());
+        let is_of_etcd = &*context.listener == ETCD;
+        let name = match headers.get(TABLE_HEADER).filter(|_| !is_of_etcd) {
+            Some(name) => String::from_utf8_lossy(name.as_bytes()).into_owned(),
+            None if is_of_etcd => broker.tables.options.etcd_table.clone(),
+            None => {
+                return Err(Status::invalid_argument(format!(
+                    "this is Raftline's gRPC listener: connect etcd's clients to the --etcd listener, or name a table \
+                     in the header {TABLE_HEADER}"
+                )));
+            }
+        };
+        authorize(broker, &context, &name, needs)?;
+        let found = match broker.tables.find(&name) {
+            Err(_) if is_of_etcd => Box::pin(broker.tables.find_or_create(&name, context.deadline)).await,
+            found => found,
+        };
+        let group = found.map_err(|error| errors::of_opening(&name, error))?;
+        let requires_leader = headers.get("hasleader").is_some_and(|value| value == "true");
+        Ok((Self { broker: Arc::clone(broker), context, group, name, needs, requires_leader }, message))
+    }
+
+    /// Checks the permissions again, because they can change while a stream is open.
+    pub fn reauthorize(&self) -> Result<(), Status> {
+        authorize(&self.broker, &self.context, &self.name, self.needs)
+    }
+
+    /// Executes an operation. Writes count against the client's produce quota, and responses against its fetch quota.
+    pub async fn ask(&self, operation: Operation) -> Result<Outcome, TableError> {
+        let (admission, context) = (&self.broker.admission, &self.context);
+        let has_quotas = self.broker.view.has_quotas();
+        if has_quotas && raftline_machines::tables::is_write(&operation) {
+            admission.throttle(admission.charge(context, QuotaKind::Produce, operation.encoded_len())).await;
+        }
+        // A poll waits on behalf of a stream, so the deadline of the call does not shorten it.
+        let deadline = context.deadline.filter(|_| !matches!(operation, Operation::Poll(_)));
+        let outcome = self.broker.tables.ask(self.group, operation, deadline).await?;
+        if has_quotas {
+            admission.throttle(admission.charge(context, QuotaKind::Fetch, outcome.encoded_len())).await;
+        }
+        Ok(outcome)
+    }
+
+    pub async fn usage(&self, linearizable: bool) -> Result<Usage, Status> {
+        match self.ask(Operation::Usage(UsageRequest { linearizable })).await.map_err(errors::of_table)? {
+            Outcome::Usage(usage) => Ok(usage),
+            _ => Err(errors::unexpected()),
+        }
+    }
+
+    /// Returns the next changes of a key range. Waits for as long as no replica can answer.
+    pub async fn poll(&self, poll: WatchPoll) -> Result<WatchEvents, Status> {
+        loop {
+            self.reauthorize()?;
+            match self.ask(Operation::Poll(poll.clone())).await {
+                Ok(Outcome::Poll(events)) => return Ok(events),
+                Ok(_) => return Err(errors::unexpected()),
+                Err(_) if self.broker.stop.is_cancelled() => return Err(errors::stopping()),
+                Err(TableError::Unavailable | TableError::OutcomeUnknown) => {}
+                Err(error) => return Err(errors::of_table(error)),
+            }
+        }
+    }
+
+    /// Waits a while for a change of a key range at or after the revision `from`.
+    pub async fn next_change(&self, key: &[u8], range_end: &[u8], from: i64) -> Result<WatchEvents, Status> {
+        let (key, range_end) = (key.to_vec().into(), range_end.to_vec().into());
+        self.poll(WatchPoll { key, range_end, from, wait_ms: WATCH_POLL_WAIT_MS, ..WatchPoll::default() })
+            .await
+    }
+
+    pub fn header(&self, revision: i64) -> Option<ResponseHeader> {
+        let raft_term = self.broker.view.leader(self.group).map_or(0, |known| known.term.0);
+        Some(ResponseHeader { revision, raft_term, ..broker_header(&self.broker) })
+    }
+
+    /// Runs the work of a stream or of a long wait. Fails as soon as the broker stops, the login expires, the table is
+    /// deleted, or a client that requires a leader has been without one.
+    pub async fn while_usable<T>(&self, work: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
+        let now = self.broker.clock.monotonic();
+        let login_left = self.context.expires.map_or(Duration::MAX, |end| end.since(now));
+        tokio::select! {
+            done = work => done,
+            () = self.broker.stop.cancelled() => Err(errors::stopping()),
+            () = sleep(login_left) => {
+                Err(self.translated(Status::unauthenticated("the login of this stream has expired: open a new stream")))
+            }
+            status = self.table_lost() => Err(status),
+        }
+    }
+
+    async fn table_lost(&self) -> Status {
+        let (mut changes, mut give_up_at) = (self.broker.view.changes(), None);
+        while self.broker.tables.find(&self.name).is_ok_and(|group| group == self.group) {
+            let lacks_leader = self.requires_leader && self.broker.tables.leader(self.group).is_none();
+            give_up_at = lacks_leader.then(|| give_up_at.unwrap_or_else(|| Instant::now() + LEADERLESS_WAIT));
+            let changed = match give_up_at {
+                Some(at) => timeout_at(at, changes.changed()).await,
+                None => Ok(changes.changed().await),
+            };
+            if !matches!(changed, Ok(Ok(()))) {
+                return errors::of_table(TableError::Unavailable);
+            }
+        }
+        errors::of_opening(&self.name, OpenError::Topic(TopicError::Unknown))
+    }
+
+    fn translated(&self, refusal: Status) -> Status {
+        for_listener(&self.context, refusal)
+    }
+}
+
+/// Returns a response header with the ids of the cluster and of this broker.
+pub(super) fn broker_header(broker: &Broker) -> ResponseHeader {
+    let cluster = broker.identity.cluster_id().map_or(0, |id| id.0);
+    let cluster_id = u64::try_from(cluster >> 64).unwrap_or_default();
+    ResponseHeader { cluster_id, member_id: broker.identity.node().0.into(), revision: 0, raft_term: 0 }
+}
+
+/// Returns the messages of a streaming request.
+pub(super) fn messages<M: Message + Default, T>(
+    request: &Request<T>,
+) -> Result<impl Stream<Item = Result<M, Status>> + use<M, T>, Status> {
+    Ok(try_unfold(ReaderExtension::take(request)?, |mut reader| async {
+        let message = reader.decode_next::<M>().await.map_err(errors::of_receiving)?;
+        Ok(message.map(|(message, _memory)| (message, reader)))
+    }))
+}
+
+fn authorize(broker: &Broker, context: &RequestContext, name: &str, needs: Needs) -> Result<(), Status> {
+    let require =
+        |operation: &access::Operation| broker.admission.require(context, *operation, Resource::topic(name));
+    needs.iter().try_for_each(require).map_err(|denial| for_listener(context, denial_status(denial)))
+}
+
+fn for_listener(context: &RequestContext, refusal: Status) -> Status {
+    if &*context.listener == ETCD { errors::of_admission(&refusal, true) } else { refusal }
+}

@@ -1,0 +1,172 @@
+//! The errors of etcd's API. etcd's clients recognise an error by its exact text, so the status message is etcd's, and
+//! a trailer carries the explanation.
+
+use crate::errors::no_topic;
+use raftline_machines::tables::TableError;
+use raftline_proto::ERROR_DETAIL_HEADER;
+use raftline_services::cluster::{Reason, TopicError};
+use raftline_services::tables::OpenError;
+use raftline_shard::types::DisplayName;
+use tonic::metadata::MetadataValue;
+use tonic::{Code, Status};
+
+const NO_LEADER: &str = "etcdserver: no leader";
+const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
+const TOO_LARGE: &str = "etcdserver: request is too large";
+
+/// Builds a status with one of etcd's texts.
+pub(super) fn status(code: Code, text: &str, explanation: &str) -> Status {
+    let mut status = Status::new(code, text);
+    status.metadata_mut().insert_bin(ERROR_DETAIL_HEADER, MetadataValue::from_bytes(explanation.as_bytes()));
+    status
+}
+
+pub(super) fn of_table(error: TableError) -> Status {
+    let invalid = |text, explanation| (Code::InvalidArgument, text, explanation);
+    let exhausted = |text, explanation| (Code::ResourceExhausted, text, explanation);
+    let (code, text, explanation) = match error {
+        TableError::OutcomeUnknown => (
+            Code::Unavailable,
+            "etcdserver: request timed out",
+            "the table's leader did not answer, so the request may or may not have taken effect: read the keys to \
+             find out",
+        ),
+        TableError::Unavailable => (
+            Code::Unavailable,
+            NO_LEADER,
+            "the request had no effect, because the table has no leader that can serve it: try again, and check \
+             `raftline cluster health` if that fails too",
+        ),
+        TableError::EmptyKey => invalid("etcdserver: key is not provided", "a key must not be empty"),
+        TableError::KeyNotFound => invalid(
+            "etcdserver: key not found",
+            "the request keeps the value or lease of a key that does not exist, or has an empty operation",
+        ),
+        TableError::ValueProvided => {
+            invalid("etcdserver: value is provided", "a put that keeps the old value must not give a new one")
+        }
+        TableError::LeaseProvided => {
+            invalid("etcdserver: lease is provided", "a put that keeps the old lease must not give a new one")
+        }
+        TableError::TooManyOperations => invalid(
+            "etcdserver: too many operations in txn request",
+            "a transaction may have 128 comparisons and 128 operations per branch, and 1,024 in all with nested \
+             transactions: split it",
+        ),
+        TableError::DuplicateKey => invalid(
+            "etcdserver: duplicate key given in txn request",
+            "a transaction may write each key only once",
+        ),
+        TableError::InvalidSort => {
+            invalid("etcdserver: invalid sort option", "the sort order or sort target is unknown")
+        }
+        TableError::Compacted => (
+            Code::OutOfRange,
+            "etcdserver: mvcc: required revision has been compacted",
+            "the table no longer has the history of this revision: read the current keys, and continue from their \
+             revision",
+        ),
+        TableError::FutureRevision => (
+            Code::OutOfRange,
+            "etcdserver: mvcc: required revision is a future revision",
+            "the table has not reached this revision yet",
+        ),
+        TableError::QuotaExceeded => exhausted(
+            NO_SPACE,
+            "the write would exceed the table's quota: delete keys, or raise the topic config \
+             raftline.table.quota.bytes",
+        ),
+        TableError::DiskFull => exhausted(
+            NO_SPACE,
+            "the write was rejected, because the disk of the table's leader is full: free some space",
+        ),
+        TableError::MemoryFull => exhausted(
+            NO_SPACE,
+            "the write was rejected, because the tables on the leader's broker have used up their memory: delete keys, \
+             or raise --table-memory",
+        ),
+        TableError::LeaseNotFound => (
+            Code::NotFound,
+            "etcdserver: requested lease not found",
+            "the lease has expired or was never granted: grant a new one",
+        ),
+        TableError::LeaseExists => (
+            Code::FailedPrecondition,
+            "etcdserver: lease already exists",
+            "a lease with this id exists already",
+        ),
+        TableError::TtlTooLarge => (
+            Code::OutOfRange,
+            "etcdserver: too large lease TTL",
+            "a lease may last at most 9,000,000,000 seconds",
+        ),
+        TableError::ChangeTooLarge => invalid(
+            TOO_LARGE,
+            "one request may change at most 10 MiB, counting 100 bytes extra for each key: delete smaller ranges",
+        ),
+        TableError::LeaseFull => invalid(
+            TOO_LARGE,
+            "one lease may hold at most 8 MiB of keys, counting 100 bytes extra for each: use more leases",
+        ),
+        TableError::ResponseTooLarge => {
+            let text = "the response would exceed 64 MiB: set a limit, or read a smaller range";
+            exhausted(text, text)
+        }
+    };
+    status(code, text, explanation)
+}
+
+pub(super) fn of_opening(name: &str, error: OpenError) -> Status {
+    let shown = DisplayName(name);
+    match error {
+        OpenError::NotATable => status(
+            Code::FailedPrecondition,
+            "etcdserver: not capable",
+            &format!("`{shown}` is an ordinary topic and not a table: use another name for the table"),
+        ),
+        OpenError::Topic(TopicError::Unknown) => status(
+            Code::NotFound,
+            "etcdserver: table not found",
+            &format!("there is no table `{shown}`: create it with `raftline table create`"),
+        ),
+        // Only an operator can fix these, and etcd has no text for them.
+        OpenError::Topic(TopicError::Refused(refused))
+            if !matches!(refused.reason, Reason::NotLeader | Reason::Busy | Reason::OutcomeUnknown) =>
+        {
+            let text = format!("the table `{shown}` cannot be created: {}", refused.text);
+            status(Code::FailedPrecondition, &text, &text)
+        }
+        OpenError::Topic(why) => status(Code::Unavailable, NO_LEADER, &no_topic(name, why).message),
+    }
+}
+
+/// Translates a failed login or a denial for etcd's clients, which log in again after some of these errors.
+pub(crate) fn of_admission(refusal: &Status, has_token: bool) -> Status {
+    let (code, text) = match refusal.code() {
+        Code::Unauthenticated if has_token => (Code::Unauthenticated, "etcdserver: invalid auth token"),
+        Code::Unauthenticated => (Code::InvalidArgument, "etcdserver: user name is empty"),
+        Code::PermissionDenied => (Code::PermissionDenied, "etcdserver: permission denied"),
+        code => (code, refusal.message()),
+    };
+    status(code, text, refusal.message())
+}
+
+/// Translates the failure to receive a request.
+pub(crate) fn of_receiving(refusal: Status) -> Status {
+    match refusal.code() {
+        Code::OutOfRange => status(Code::InvalidArgument, TOO_LARGE, refusal.message()),
+        Code::ResourceExhausted => {
+            status(Code::ResourceExhausted, "etcdserver: too many requests", refusal.message())
+        }
+        _ => refusal,
+    }
+}
+
+pub(super) fn stopping() -> Status {
+    status(Code::Unavailable, "etcdserver: server stopped", "the broker is stopping: use another broker")
+}
+
+/// Returns the error for an answer of the wrong type, which only a bug can cause.
+pub(super) fn unexpected() -> Status {
+    Status::internal("internal error: the table's answer does not match the request")
+}

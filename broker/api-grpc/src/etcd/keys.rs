@@ -1,0 +1,49 @@
+//! The `KV` service.
+
+use super::EtcdService;
+use super::call::{READ, READ_WRITE, TableCall, WRITE, ask};
+use raftline_machines::tables::is_read_only;
+use raftline_proto::etcdserverpb::kv_server::Kv;
+use raftline_proto::etcdserverpb::{
+    CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse,
+    RangeRequest, RangeResponse, TxnRequest, TxnResponse,
+};
+use tonic::{Request, Response, Status};
+
+#[tonic::async_trait]
+impl Kv for EtcdService {
+    async fn range(&self, request: Request<RangeRequest>) -> Result<Response<RangeResponse>, Status> {
+        let (call, range) = TableCall::open(&self.0, request, READ).await?;
+        ask!(call, Range(range)).map(Response::new)
+    }
+
+    async fn put(&self, request: Request<PutRequest>) -> Result<Response<PutResponse>, Status> {
+        let needs = if request.get_ref().prev_kv { READ_WRITE } else { WRITE };
+        let (call, put) = TableCall::open(&self.0, request, needs).await?;
+        ask!(call, Put(put)).map(Response::new)
+    }
+
+    async fn delete_range(
+        &self,
+        request: Request<DeleteRangeRequest>,
+    ) -> Result<Response<DeleteRangeResponse>, Status> {
+        let needs = if request.get_ref().prev_kv { READ_WRITE } else { WRITE };
+        let (call, delete) = TableCall::open(&self.0, request, needs).await?;
+        ask!(call, DeleteRange(delete)).map(Response::new)
+    }
+
+    async fn txn(&self, request: Request<TxnRequest>) -> Result<Response<TxnResponse>, Status> {
+        // A comparison reveals values too, so every transaction needs the permission to read.
+        let needs = if is_read_only(request.get_ref()) { READ } else { READ_WRITE };
+        let (call, txn) = TableCall::open(&self.0, request, needs).await?;
+        ask!(call, Txn(txn)).map(Response::new)
+    }
+
+    async fn compact(
+        &self,
+        request: Request<CompactionRequest>,
+    ) -> Result<Response<CompactionResponse>, Status> {
+        let (call, compact) = TableCall::open(&self.0, request, WRITE).await?;
+        ask!(call, Compact(compact)).map(Response::new)
+    }
+}
