@@ -10,6 +10,7 @@ pub use members::{MoveOptions, Removal};
 mod offsets;
 mod overview;
 mod schemas;
+mod tables;
 mod topics;
 
 use crate::clock::{self, format_duration};
@@ -33,6 +34,7 @@ pub use groups::{GroupDescription, GroupPartition};
 pub(crate) use groups::{by_topic, flatten_partitions};
 pub use offsets::OffsetReset;
 pub use schemas::SchemaName;
+pub use tables::NewTable;
 pub use topics::NewTopic;
 
 /// A client for administrative requests. Each request is routed to a broker that can handle it, and is retried after

@@ -5,7 +5,7 @@
 use crate::{
     Admin, Client, ClientConfig, CommitError, ConnectError, ConsumeError, ConsumedRecord, Consumer,
     ConsumerConfig, Delivery, DeliveryError, GroupConsumeError, GroupConsumer, GroupConsumerConfig, Producer,
-    ProducerConfig, Record, SendError, StartAt, Ticket,
+    ProducerConfig, Record, SendError, StartAt, Table, Ticket,
 };
 use std::sync::Arc;
 use std::time::Duration;
@@ -76,6 +76,12 @@ impl Blocking<Client> {
         config: GroupConsumerConfig,
     ) -> Blocking<GroupConsumer> {
         self.wrap(|client| client.group_consumer(group, topics, config))
+    }
+
+    /// Returns a handle to a table. Call its methods through [`Blocking::call`].
+    #[must_use]
+    pub fn table(&self, name: impl Into<String>) -> Blocking<Table> {
+        self.wrap(|client| client.table(name))
     }
 
     /// Creates an admin client. Call its methods through [`Blocking::call`].

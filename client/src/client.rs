@@ -9,6 +9,7 @@ use crate::consumer::Consumer;
 use crate::error::{Attempt, Attempts, ConnectError};
 use crate::group_consumer::GroupConsumer;
 use crate::producer::Producer;
+use crate::table::Table;
 use raftline_proto::PROTOCOL_MISMATCH_PREFIX;
 use std::sync::Arc;
 
@@ -104,6 +105,13 @@ impl Client {
         config: GroupConsumerConfig,
     ) -> GroupConsumer {
         self.group_consumer(group, None::<String>, config.pattern(pattern))
+    }
+
+    /// Returns a handle to a table, without checking that it exists. Keep or clone the handle, because it caches the
+    /// address of the table's leader.
+    #[must_use]
+    pub fn table(&self, name: impl Into<String>) -> Table {
+        Table::new(self.cluster.clone(), name.into())
     }
 
     /// Creates an admin client.

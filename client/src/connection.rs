@@ -55,6 +55,11 @@ impl Connections {
 
     /// Returns the stub for `address` (`host:port`). The connection opens on the first call.
     pub(crate) fn stub(&self, purpose: Purpose, address: &str) -> Result<Stub, ConnectError> {
+        self.session(purpose, address).map(broker_stub)
+    }
+
+    /// Returns the channel to `address`, for the stubs of other gRPC services.
+    pub(crate) fn session(&self, purpose: Purpose, address: &str) -> Result<Session, ConnectError> {
         let mut channels = self.channels.lock();
         let key = (purpose, address.to_owned());
         let channel = match channels.get(&key) {
@@ -65,9 +70,7 @@ impl Connections {
                 channel
             }
         };
-        Ok(BrokerClient::new(channel)
-            .max_decoding_message_size(MESSAGE_BYTES_MAX)
-            .max_encoding_message_size(MESSAGE_BYTES_MAX))
+        Ok(channel)
     }
 
     /// Reserves an HTTP/2 stream for one subscription, and uses a new connection if the existing ones are full. Without
@@ -76,6 +79,11 @@ impl Connections {
         &self,
         address: &str,
     ) -> Result<(Stub, SubscriptionSlot), ConnectError> {
+        self.reserve_stream(address).map(|(session, slot)| (broker_stub(session), slot))
+    }
+
+    /// Reserves an HTTP/2 stream as [`Self::reserve_subscription`] does, for a long call to any gRPC service.
+    pub(crate) fn reserve_stream(&self, address: &str) -> Result<(Session, SubscriptionSlot), ConnectError> {
         let mut seats = self.slots.lock();
         let connections = seats.entry(address.to_owned()).or_default();
         let with_room =
@@ -83,7 +91,7 @@ impl Connections {
         let nth = with_room.unwrap_or(connections.len());
         connections.resize_with(connections.len().max(nth + 1), Arc::default);
         Ok((
-            self.stub(Purpose::Subscriptions(nth), address)?,
+            self.session(Purpose::Subscriptions(nth), address)?,
             SubscriptionSlot { _taken: Arc::clone(&connections[nth]) },
         ))
     }
@@ -114,6 +122,18 @@ impl Connections {
         Ok(endpoint)
     }
 }
+
+fn broker_stub(session: Session) -> Stub {
+    BrokerClient::new(session)
+        .max_decoding_message_size(MESSAGE_BYTES_MAX)
+        .max_encoding_message_size(MESSAGE_BYTES_MAX)
+}
+
+/// The message for a call that a broker rejected unexecuted, because it no longer accepts the SCRAM ticket.
+pub(crate) const LOGIN_EXPIRED: &str = "the broker requires a new login";
+
+/// The message for a call that was never sent, because the SCRAM exchange before it did not finish.
+pub(crate) const LOGIN_INTERRUPTED: &str = "the login was interrupted";
 
 /// The prefix of an authentication failure's message. Retrying such a failure does not help.
 pub(crate) const NOT_AUTHENTICATED: &str = "not authenticated: ";

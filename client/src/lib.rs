@@ -1,4 +1,4 @@
-//! Raftline's client: [`Producer`], [`Consumer`], [`GroupConsumer`] and [`Admin`] over one [`Client`].
+//! Raftline's client: [`Producer`], [`Consumer`], [`GroupConsumer`], [`Table`] and [`Admin`] over one [`Client`].
 //!
 //! The client uses the native gRPC API (`proto/proto/api.proto`), discovers partition leaders, and follows leader changes.
 //! By default, a record is acknowledged once a majority of its partition's replicas has fsynced it. Retries neither
@@ -32,7 +32,7 @@
 //! crate) and `blocking` (a synchronous API). See docs/client.md for a guide with examples.
 //!
 //! To read the source, start with `client`, `config`, `error` and `record`. Continue with `cluster` (the metadata cache),
-//! `discovery` and `connection`, and then `producer`, `partitioner`, `consumer`, `group_consumer` and `admin`.
+//! `discovery` and `connection`, and then `producer`, `partitioner`, `consumer`, `group_consumer`, `table` and `admin`.
 #![forbid(unsafe_code)]
 
 /// Defines a builder method for each field, so that callers keep compiling when a struct gains fields.
@@ -72,10 +72,12 @@ mod record;
 mod security;
 mod session;
 mod start_at;
+mod table;
 mod wire;
 
 pub use admin::{
-    Admin, GroupDescription, GroupPartition, MoveOptions, NewTopic, OffsetReset, Removal, SchemaName,
+    Admin, GroupDescription, GroupPartition, MoveOptions, NewTable, NewTopic, OffsetReset, Removal,
+    SchemaName,
 };
 pub use client::Client;
 pub use config::{
@@ -97,6 +99,11 @@ pub use record::{ConsumedRecord, Delivery, Header, Record, TopicPartition};
 #[cfg(feature = "security")]
 pub use security::{Credentials, TlsConfig};
 pub use start_at::StartAt;
+pub use table::{
+    Compare, Consistency, Direction, Election, KeyRange, KeyValue, LeaderWatch, Leadership, Lease, LeaseId,
+    Lock, Operation, OperationResult, Relation, Revision, Scan, ScanOptions, Sequence, Swap, Table,
+    TableError, TableStatus, Txn, TxnOutcome, Watch, WatchEvent,
+};
 
 pub use raftline_proto::access::{self, ScramMechanism};
 pub use raftline_proto::ids::{NodeId, Offset, PartitionIndex, SchemaId, Term};

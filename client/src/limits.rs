@@ -86,3 +86,30 @@ pub(crate) const REVOKE_TIMEOUT_MAX: Duration = Duration::from_secs(24 * 3600);
 /// The delay between a group heartbeat and the next long poll for assignment changes. It prevents a busy loop if the
 /// coordinator answers every long poll at once.
 pub(crate) const HOLD_PAUSE: Duration = Duration::from_millis(20);
+
+/// The largest response of a table that the client decodes: the brokers' limit of 64 MiB, plus a margin for framing.
+pub(crate) const TABLE_RESPONSE_BYTES_MAX: usize = 65 << 20;
+
+/// How long a table handle uses the address of the table's leader before it looks the leader up again.
+pub(crate) const TABLE_LEADER_CACHE_TIME: Duration = Duration::from_secs(30);
+
+/// How long a table handle uses another broker, which forwards its requests, before it looks for the leader again.
+pub(crate) const TABLE_FALLBACK_CACHE_TIME: Duration = Duration::from_secs(1);
+
+/// How long a table handle prefers other brokers to one at which a request has failed.
+pub(crate) const TABLE_FAILURE_MEMORY: Duration = Duration::from_secs(3);
+
+/// The number of keys in a scan's first page. Even values of the largest size fit in one response then.
+pub(crate) const SCAN_FIRST_PAGE_KEYS: u64 = 40;
+
+/// The most keys in one page of a scan.
+pub(crate) const SCAN_PAGE_KEYS_MAX: u64 = 10_000;
+
+/// The size that a scan aims at for its later pages, judging by the keys and values of the previous page.
+pub(crate) const SCAN_PAGE_BYTES: u64 = 2 << 20;
+
+/// The most leases that one call requests, if each arrives with less than half of its time to live left.
+pub(crate) const LEASE_GRANTS_MAX: u32 = 3;
+
+/// The longest wait for one lease renewal before the client tries another broker. Short leases wait less.
+pub(crate) const LEASE_RENEWAL_TIMEOUT_MAX: Duration = Duration::from_secs(3);

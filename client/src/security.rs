@@ -1,7 +1,7 @@
 //! TLS connections, and the authentication of each call with SCRAM or a token.
 
 use crate::clock;
-use crate::connection::NOT_AUTHENTICATED;
+use crate::connection::{LOGIN_EXPIRED, LOGIN_INTERRUPTED, NOT_AUTHENTICATED};
 use hyper_util::rt::TokioIo;
 use raftline_proto::access::ScramMechanism;
 use raftline_proto::api::AuthenticateRequest;
@@ -114,7 +114,7 @@ impl Login {
         {
             // Usually the broker has restarted. If the password has changed, the next exchange reports that.
             self.ticket.lock().await.take_if(|(ticket, _)| Some(&*ticket) == shown.as_ref());
-            return Err(Status::unavailable("the broker requires a new login").into());
+            return Err(Status::unavailable(LOGIN_EXPIRED).into());
         }
         Ok(response)
     }
@@ -152,7 +152,7 @@ impl Login {
                 }))
             };
         let (ended, failed) = (
-            || Status::unavailable("the login was interrupted"),
+            || Status::unavailable(LOGIN_INTERRUPTED),
             |error: SaslError| Status::unauthenticated(error.to_string()),
         );
         let (client, first) = ScramClient::begin(mechanism, user, scram::nonce());

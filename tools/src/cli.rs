@@ -2,8 +2,8 @@
 
 use crate::global_options::GlobalOptions;
 use crate::{
-    acl, bench, broker, cert, cluster, consume, context, debug, demo, dev, explain, generate, group, log,
-    partition, produce, quota, schema, top, topic, trace, user,
+    acl, bench, broker, cert, cluster, consume, context, debug, demo, dev, explain, generate, group, lock,
+    log, partition, produce, quota, schema, table, top, topic, trace, user,
 };
 use clap::{Parser, Subcommand};
 
@@ -89,6 +89,23 @@ pub enum Command {
         raftline schema check orders-value order-v2.avsc"
     )]
     Schema(schema::SchemaCommand),
+    /// Manage key-value tables, and read and write their keys.
+    #[command(
+        subcommand,
+        after_help = "Examples:\n  \
+        raftline table create settings\n  \
+        raftline table put settings limits/upload 10MiB\n  \
+        raftline table scan settings --prefix limits/\n\n\
+        To delete a whole table, run `raftline topic delete NAME`."
+    )]
+    Table(table::TableCommand),
+    /// Run a command while holding a cluster-wide lock.
+    #[command(after_help = "Examples:\n  \
+        raftline lock backup -- ./backup.sh\n  \
+        raftline lock backup --no-wait --ttl 30 -- sh -c 'echo token $LOCK_FENCING_TOKEN'\n\n\
+        The command gets the variables LOCK_TABLE, LOCK_KEY and LOCK_FENCING_TOKEN. The exit code is the\n\
+        command's, or 10 if --no-wait finds the lock taken, or 11 if the lock is lost.")]
+    Lock(lock::LockArgs),
     /// Manage users and passwords.
     #[command(subcommand)]
     User(user::UserCommand),

@@ -193,7 +193,8 @@ pub fn record_json(record: &ConsumedRecord) -> Value {
     document
 }
 
-fn put_bytes(document: &mut Value, name: &str, bytes: Option<&[u8]>) {
+/// Sets the field `name` to the bytes as text, or the field `NAME_base64` if they are not UTF-8.
+pub(crate) fn put_bytes(document: &mut Value, name: &str, bytes: Option<&[u8]>) {
     match bytes.map(std::str::from_utf8) {
         None => document[name] = Value::Null,
         Some(Ok(text)) => document[name] = text.into(),

@@ -1,7 +1,8 @@
 //! The `raftline` command line. Each command has one module, and [`run`] is the binary's entry point.
 //!
 //! Results go to stdout, as text or as JSON (`-o json`). Everything else goes to stderr. The exit code is 0 on success,
-//! 1 on failure, 2 for invalid arguments, and 10 for an unhealthy cluster or a denied `acl test`.
+//! 1 on failure, 2 for invalid arguments, and 10 for an unhealthy cluster or a denied `acl test`. [`lock`] has further
+//! codes.
 //!
 //! Start reading at [`cli`], which defines the commands. Several commands share [`output`], [`mod@format`], [`time`],
 //! [`lines`] and [`processes`].
@@ -27,6 +28,7 @@ pub mod global_options;
 pub mod group;
 mod input;
 pub mod lines;
+pub mod lock;
 pub mod log;
 pub mod login;
 pub mod output;
@@ -37,6 +39,7 @@ pub mod quota;
 pub mod schema;
 mod scrapes;
 mod signals;
+pub mod table;
 pub mod time;
 pub mod timeouts;
 pub mod top;
@@ -119,6 +122,8 @@ async fn dispatch(common: GlobalOptions, command: Command, matches: &ArgMatches)
         }
         Command::Group(command) => run_bounded(&common, group::run(&common, command)).await,
         Command::Schema(command) => run_bounded(&common, schema::run(&common, command)).await,
+        Command::Table(command) => table::run(&common, command).await.map(|()| ExitCode::SUCCESS),
+        Command::Lock(args) => Box::pin(lock::run(&common, args)).await,
         Command::Explain(command) => explain::run(&common, command).await.map(|()| ExitCode::SUCCESS),
         Command::Top(args) => top::run(&common, args).await.map(|()| ExitCode::SUCCESS),
         Command::Trace(command) => trace::run(&common, command).await.map(|()| ExitCode::SUCCESS),

@@ -1,0 +1,61 @@
+//! Admin requests that create and list tables. A table is a topic, so the topic requests alter and delete it.
+
+use super::{Admin, NewTopic};
+use crate::descriptions::TopicInfo;
+use crate::error::AdminError;
+use std::collections::BTreeMap;
+
+/// A table to create.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct NewTable {
+    /// The name of the table and of its topic: at most 249 letters, digits, `.`, `_` and `-`.
+    pub name: String,
+    /// The replication factor. Zero selects the cluster's default.
+    pub replication: u32,
+    /// The size above which the table rejects writes that would grow it. `None` selects the default of 1 GiB.
+    pub quota_bytes: Option<u64>,
+    /// Further configs of the table's topic.
+    pub configs: BTreeMap<String, String>,
+}
+
+impl NewTable {
+    /// Describes a table with the cluster's default settings.
+    #[must_use]
+    pub fn new(name: impl Into<String>) -> Self {
+        Self { name: name.into(), ..Self::default() }
+    }
+}
+
+setters!(NewTable { replication: u32, quota_bytes: impl Into<Option<u64>>, configs: BTreeMap<String, String> });
+
+impl Admin {
+    /// Creates an empty table. [`Admin::delete_topic`] deletes it.
+    ///
+    /// # Errors
+    /// As [`Admin::create_topic`]. The request also fails if the cluster's feature level is too low for tables.
+    pub async fn create_table(&self, table: &NewTable) -> Result<(), AdminError> {
+        let mut topic = NewTopic::new(&table.name)
+            .replication(table.replication)
+            .configs(table.configs.clone())
+            .config(KIND_CONFIG, KIND);
+        if let Some(bytes) = table.quota_bytes {
+            topic = topic.config(QUOTA_CONFIG, bytes.to_string());
+        }
+        self.create_topic(&topic).await.map(drop)
+    }
+
+    /// Lists the topics that are tables, sorted by name.
+    ///
+    /// # Errors
+    /// No broker answered in time.
+    pub async fn list_tables(&self) -> Result<Vec<TopicInfo>, AdminError> {
+        let mut topics = self.list_topics().await?;
+        topics.retain(|topic| topic.configs.get(KIND_CONFIG).is_some_and(|kind| kind == KIND));
+        Ok(topics)
+    }
+}
+
+const KIND_CONFIG: &str = "raftline.table";
+const KIND: &str = "etcd";
+const QUOTA_CONFIG: &str = "raftline.table.quota.bytes";

@@ -1,0 +1,150 @@
+//! `raftline lock`: runs a command while holding a lock, and stops the command if the lock is lost.
+
+mod process_tree;
+mod signals;
+
+use crate::global_options::GlobalOptions;
+use crate::output::{note, printable};
+use anyhow::Context as _;
+use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
+use process_tree::ProcessTree;
+use raftline_client::{Client, ErrorCode, Lock, NewTable, TableError};
+use signals::ForwardedSignals;
+use std::ffi::OsString;
+use std::io::ErrorKind;
+use std::process::{Command, ExitCode};
+use std::time::Duration;
+
+/// The options of `raftline lock`.
+#[derive(Debug, Args)]
+pub struct LockArgs {
+    /// Lock name. The lock uses the keys that start with `NAME/`.
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    name: String,
+    /// The table that holds the lock. It is created if it does not exist.
+    #[arg(long, default_value = "etcd")]
+    table: String,
+    /// Seconds after which the lock is released if this process dies or cannot reach the cluster.
+    #[arg(long, value_name = "SECONDS", default_value_t = 15, value_parser = clap::value_parser!(u64).range(2..=86_400))]
+    ttl: u64,
+    /// Exit with code 10 if the lock is taken. By default the wait has no limit, whatever --timeout is.
+    #[arg(long)]
+    no_wait: bool,
+    /// Seconds between SIGTERM and SIGKILL when the command must be stopped.
+    #[arg(long, value_name = "SECONDS", default_value_t = 2, value_parser = clap::value_parser!(u64).range(..=86_400))]
+    kill_after: u64,
+    /// The command to run, and its arguments.
+    #[arg(last = true, required = true)]
+    command: Vec<OsString>,
+}
+
+/// Takes the lock, runs the command, releases the lock, and returns the command's exit code.
+///
+/// # Errors
+/// The lock cannot be taken, or the command's processes cannot be tracked.
+pub async fn run(common: &GlobalOptions, args: LockArgs) -> anyhow::Result<ExitCode> {
+    let client = common.client().await?;
+    let (name, ttl) = (printable(&args.name), Duration::from_secs(args.ttl));
+    ensure_table(&client, &args.table).await?;
+    let mut signals = ForwardedSignals::new().context("cannot handle signals")?;
+    let mut interruption = None;
+    // This future is first polled once the lock has turned out to be taken.
+    let give_up = async {
+        if !args.no_wait {
+            note(&format!("Waiting for lock {name}"));
+            interruption = Some(signals.stop_requested().await);
+        }
+    };
+    let table = client.table(&args.table);
+    let Some(lock) = Box::pin(table.lock_until(&args.name, ttl, give_up)).await? else {
+        if let Some(signal) = interruption {
+            return Ok(ExitCode::from(signal_exit_code(signal.as_raw())));
+        }
+        note(&format!("The command was not run: lock {name} is taken. Omit --no-wait to wait for it."));
+        return Ok(ExitCode::from(LOCK_TAKEN));
+    };
+    let result = tokio::select! {
+        biased;
+        signal = signals.stop_requested() => Ok(signal_exit_code(signal.as_raw())),
+        () = std::future::ready(()) => supervise(&args, &lock, &mut signals).await,
+    };
+    if let Err(error) = lock.release().await {
+        note(&format!("warning: lock {name} was not released, and expires within {} s: {error}", args.ttl));
+    }
+    result.map(ExitCode::from)
+}
+
+/// Creates the table if it is missing. A user who may only use an existing table needs no permission to create one.
+async fn ensure_table(client: &Client, table: &str) -> anyhow::Result<()> {
+    match client.table(table).revision().await {
+        Err(TableError::NotFound { .. }) => match client.admin().create_table(&NewTable::new(table)).await {
+            Err(error) if error.code() != Some(ErrorCode::TopicExists) => {
+                Err(error).with_context(|| format!("cannot create table `{table}` for the lock"))
+            }
+            _ => Ok(()),
+        },
+        result => Ok(result.map(drop)?),
+    }
+}
+
+/// Runs the command until it exits or the lock is lost, and returns the exit code for this process.
+async fn supervise(args: &LockArgs, lock: &Lock, signals: &mut ForwardedSignals) -> anyhow::Result<u8> {
+    let mut command = Command::new(&args.command[0]);
+    command.args(&args.command[1..]);
+    // The prefix RAFTLINE_ would make a nested `raftline` warn about unknown settings.
+    command.env("LOCK_TABLE", &args.table).env("LOCK_KEY", lock.key());
+    command.env("LOCK_FENCING_TOKEN", lock.token().to_string());
+    let mut tree = ProcessTree::new().context("cannot track the command's processes")?;
+    if let Err(error) = tree.spawn(&mut command) {
+        note(&format!("error: cannot run `{}`: {error}", args.command[0].display()));
+        return Ok(if error.kind() == ErrorKind::NotFound { NOT_FOUND } else { NOT_EXECUTABLE });
+    }
+    let grace = Duration::from_secs(args.kill_after);
+    let mut is_stopping = false;
+    loop {
+        tokio::select! {
+            // If both have happened, the command may have done some of its work without the lock.
+            biased;
+            () = lock.lost() => {
+                // Signal first, because writing to stderr can block.
+                tree.stop(grace).await;
+                note(&format!(
+                    "error: the command was stopped, because lock {} was lost: its lease ended or its key was \
+                     deleted. Check `raftline cluster health`, or increase --ttl",
+                    printable(&args.name)
+                ));
+                return Ok(LOCK_LOST);
+            }
+            signal = signals.received() => {
+                is_stopping |= signals::requests_stop(signal);
+                if !signals::came_from_terminal(signal) {
+                    tree.signal_command(signal);
+                }
+            }
+            status = tree.command_exit() => {
+                if is_stopping {
+                    // A shell that a signal has ended leaves its children running, and they would lose the lock.
+                    tree.stop(grace).await;
+                }
+                let code = status.exit_status().and_then(|code| u8::try_from(code).ok());
+                return Ok(code.or(status.terminating_signal().map(signal_exit_code)).unwrap_or(1));
+            }
+        }
+    }
+}
+
+/// Returns the code that shells show for a process that a signal has ended.
+fn signal_exit_code(signal: i32) -> u8 {
+    u8::try_from(128 + signal).unwrap_or(u8::MAX)
+}
+
+/// The exit code if `--no-wait` finds the lock taken.
+const LOCK_TAKEN: u8 = 10;
+
+/// The exit code if the lock is lost while the command runs.
+const LOCK_LOST: u8 = 11;
+
+/// The exit codes of shells for a command that cannot be started.
+const NOT_EXECUTABLE: u8 = 126;
+const NOT_FOUND: u8 = 127;

@@ -1,0 +1,58 @@
+//! The arguments that select keys, which `delete`, `scan` and `watch` share.
+
+use bytes::Bytes;
+use clap::Args;
+use clap::builder::{OsStringValueParser, TypedValueParser};
+use raftline_client::KeyRange;
+use std::os::unix::ffi::OsStringExt as _;
+
+/// One key, a prefix, or a range. Without any of them, the whole table.
+#[derive(Debug, Args)]
+pub(super) struct KeySelection {
+    /// Select only this key.
+    #[arg(value_parser = key_parser(), conflicts_with_all = ["prefix", "from", "until"])]
+    key: Option<Bytes>,
+    /// Select the keys that start with this text.
+    #[arg(long, value_parser = key_parser(), conflicts_with_all = ["from", "until"])]
+    prefix: Option<Bytes>,
+    /// Select this key and all greater ones.
+    #[arg(long, value_name = "KEY", value_parser = key_parser())]
+    from: Option<Bytes>,
+    /// Select the keys below this one.
+    #[arg(long, value_name = "KEY", value_parser = key_parser())]
+    until: Option<Bytes>,
+}
+
+impl KeySelection {
+    /// Returns the selected keys.
+    ///
+    /// # Errors
+    /// The bounds are in the wrong order.
+    pub(super) fn into_range(self) -> anyhow::Result<KeyRange> {
+        let from = self.from.unwrap_or_default();
+        Ok(match (self.key, self.prefix, self.until) {
+            (Some(key), ..) => KeyRange::key(key),
+            (None, Some(prefix), _) => KeyRange::prefix(prefix),
+            (None, None, Some(until)) => {
+                anyhow::ensure!(
+                    from < until,
+                    "the range is empty: --from must be below --until, also with --reverse"
+                );
+                KeyRange::between(from, until)
+            }
+            (None, None, None) => KeyRange::starting_at(from),
+        })
+    }
+}
+
+/// Accepts any bytes except none. An unset shell variable in `--prefix "$P"` must not select the whole table.
+pub(super) fn key_parser() -> impl TypedValueParser<Value = Bytes> {
+    OsStringValueParser::new().try_map(|text| {
+        if text.is_empty() { Err("it must not be empty") } else { Ok(Bytes::from(text.into_vec())) }
+    })
+}
+
+/// Returns a key as one line of text, for messages.
+pub(super) fn key_text(key: &[u8]) -> String {
+    crate::output::printable(&String::from_utf8_lossy(key))
+}

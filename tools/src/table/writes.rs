@@ -1,0 +1,143 @@
+//! `raftline table put` and `delete`.
+
+use super::selection::{KeySelection, key_parser, key_text};
+use crate::format::put_bytes;
+use crate::global_options::GlobalOptions;
+use crate::output;
+use anyhow::{Context as _, bail, ensure};
+use bytes::Bytes;
+use clap::{ArgGroup, Args};
+use raftline_client::{Compare, KeyRange, Operation, OperationResult, Relation, Revision, Txn, TxnOutcome};
+use serde_json::json;
+use std::ffi::OsString;
+use std::io::{self, IsTerminal as _, Read as _};
+use std::os::unix::ffi::OsStringExt as _;
+
+/// The options of `raftline table put`.
+#[derive(Debug, Args)]
+pub struct PutArgs {
+    /// Table name.
+    table: String,
+    /// The key to write.
+    #[arg(value_parser = key_parser())]
+    key: Bytes,
+    /// The value [default: all bytes of stdin, including any final newline].
+    #[arg(allow_negative_numbers = true)]
+    value: Option<OsString>,
+    /// Fail if the key exists.
+    #[arg(long, conflicts_with = "if_value")]
+    if_absent: bool,
+    /// Fail unless the key has this value (compare-and-swap).
+    #[arg(long, value_name = "VALUE", allow_negative_numbers = true)]
+    if_value: Option<OsString>,
+    #[command(flatten)]
+    fence: FenceArgs,
+}
+
+/// The options of `raftline table delete`.
+#[derive(Debug, Args)]
+#[command(
+    group = ArgGroup::new("keys").required(true).multiple(true).args(["key", "prefix", "from", "until", "all"]),
+    override_usage = "raftline table delete [OPTIONS] <TABLE> <KEY|--prefix <PREFIX>|--from <KEY>|--until <KEY>|--all>"
+)]
+pub struct DeleteKeysArgs {
+    /// Table name.
+    table: String,
+    #[command(flatten)]
+    selection: KeySelection,
+    /// Delete every key in the table.
+    #[arg(long, conflicts_with_all = ["key", "prefix", "from", "until"])]
+    all: bool,
+    #[command(flatten)]
+    fence: FenceArgs,
+}
+
+/// The option that makes a write depend on a lock.
+#[derive(Debug, Args)]
+struct FenceArgs {
+    /// Fail unless this lock in the same table is still held. Under `raftline lock`, pass
+    /// "$LOCK_KEY=$LOCK_FENCING_TOKEN".
+    #[arg(long, value_name = "KEY=TOKEN", value_parser = parse_fence)]
+    fence: Option<(String, Revision)>,
+}
+
+impl FenceArgs {
+    /// Commits a transaction if the lock is held, and fails otherwise.
+    async fn commit(&self, common: &GlobalOptions, table: &str, txn: Txn) -> anyhow::Result<TxnOutcome> {
+        let table = common.client().await?.table(table);
+        let Some((key, token)) = &self.fence else { return Ok(table.commit(txn).await?) };
+        let held = Compare::create_revision(key, Relation::Equal, *token);
+        match table.commit(Txn::new().when(held).then(Operation::nested(txn))).await?.results.pop() {
+            Some(OperationResult::Nested(outcome)) => Ok(outcome),
+            _ => bail!(
+                "nothing was changed: the lock `{}` with token {token} is not held in table `{}`. Take the lock \
+                 again, in this table",
+                output::printable(key),
+                table.name()
+            ),
+        }
+    }
+}
+
+pub(super) async fn put(common: &GlobalOptions, args: PutArgs) -> anyhow::Result<()> {
+    let PutArgs { table, key, value, if_absent, if_value, fence } = args;
+    let value = match value {
+        Some(value) => value.into_vec(),
+        None => tokio::task::spawn_blocking(read_value).await??,
+    };
+    let mut txn = Txn::new().then(Operation::put(&key, value));
+    if if_absent {
+        txn = txn.when(Compare::absent(&key));
+    }
+    if let Some(expected) = if_value {
+        txn = txn.when(Compare::value(&key, Relation::Equal, expected.into_vec()));
+    }
+    let outcome = fence.commit(common, &table, txn).await?;
+    let (shown, revision) = (key_text(&key), outcome.revision);
+    let cause = if if_absent { "already exists" } else { "does not have the value of --if-value" };
+    ensure!(
+        outcome.succeeded,
+        "nothing was changed: key `{shown}` {cause}. Read it with `raftline table get`"
+    );
+    let mut document = json!({ "table": table, "revision": revision.0 });
+    put_bytes(&mut document, "key", Some(&key));
+    common.print(&format!("Stored {shown} at revision {revision}\n"), &document)
+}
+
+pub(super) async fn delete(common: &GlobalOptions, args: DeleteKeysArgs) -> anyhow::Result<()> {
+    let DeleteKeysArgs { table, selection, all, fence } = args;
+    let range = if all { KeyRange::all() } else { selection.into_range()? };
+    let outcome = fence.commit(common, &table, Txn::new().then(Operation::delete(range))).await?;
+    let [OperationResult::Delete(deleted)] = outcome.results[..] else {
+        bail!("the broker did not report the number of deleted keys: it may run a different version")
+    };
+    let text = format!("Deleted {} key{}\n", output::count(deleted), if deleted == 1 { "" } else { "s" });
+    common.print(&text, &json!({ "table": table, "deleted": deleted, "revision": outcome.revision.0 }))
+}
+
+/// Reads stdin to its end, but no further than a value can be long.
+fn read_value() -> anyhow::Result<Vec<u8>> {
+    if io::stdin().is_terminal() {
+        output::note("Type the value, and end it with Ctrl-D.");
+    }
+    let mut value = Vec::new();
+    let read =
+        io::stdin().take(REQUEST_BYTES_MAX + 1).read_to_end(&mut value).context("cannot read stdin")?;
+    ensure!(
+        read as u64 <= REQUEST_BYTES_MAX,
+        "nothing was changed: the value exceeds the limit of {}. Split it over several keys",
+        output::bytes(REQUEST_BYTES_MAX)
+    );
+    Ok(value)
+}
+
+fn parse_fence(text: &str) -> Result<(String, Revision), String> {
+    // The token 0 would match a missing key.
+    match text.rsplit_once('=').map(|(key, token)| (key, token.parse())) {
+        Some((key, Ok(token @ 1..))) if !key.is_empty() => Ok((key.to_owned(), Revision(token))),
+        _ => Err("expected a lock's key and fencing token, for example backup/1f3a=42".into()),
+    }
+}
+
+/// The brokers' limit on one request to a table.
+const REQUEST_BYTES_MAX: u64 = 3 << 19;

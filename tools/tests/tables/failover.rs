@@ -1,0 +1,94 @@
+//! Watches, locks and writes while brokers fail.
+
+use crate::common::three::ThreeBrokers;
+use crate::{LONG_TTL, in_time, next_put, queue_of, start};
+use raftline_client::*;
+use std::time::Duration;
+
+#[tokio::test]
+async fn watches_and_locks_survive_a_killed_leader() {
+    let mut three = ThreeBrokers::start(1);
+    let client = Client::connect(&three.addresses, ClientConfig::default()).await.unwrap();
+    client.admin().create_table(&NewTable::new("kv").replication(3)).await.unwrap();
+    client.table("kv").revision().await.unwrap();
+    // A new handle finds the elected leader, so that its watches are on the broker that is killed.
+    let table = client.table("kv");
+    let (mut watch, mut queue) =
+        (table.watch(KeyRange::key("count")).await.unwrap(), queue_of(&table, "job"));
+    let holder = table.lock("job", Duration::from_secs(12)).await.unwrap();
+    let other = table.clone();
+    let waiter = tokio::spawn(async move { other.lock("job", LONG_TTL).await });
+    next_put(&mut queue).await;
+    next_put(&mut queue).await;
+
+    let mut acknowledged = Vec::new();
+    for round in 0..20 {
+        if round == 10 {
+            assert_eq!(next_put(&mut watch).await.value, "1");
+            three.kill(table.status().await.unwrap().leader.unwrap().get() as usize);
+        }
+        match table.increment("count", 1).await {
+            Ok(sum) => acknowledged.push(sum),
+            Err(error) => assert!(matches!(error, TableError::OutcomeUnknown { .. }), "{error}"),
+        }
+    }
+    let total = table.increment("count", 1).await.unwrap();
+    assert!(
+        acknowledged.len() >= 15 && acknowledged.is_sorted_by(|a, b| a < b) && total <= 21,
+        "{acknowledged:?}"
+    );
+    for sum in 2..=total {
+        assert_eq!(next_put(&mut watch).await.value, sum.to_string());
+    }
+
+    // The lease outlives its time to live only if the new leader renews it.
+    assert!(tokio::time::timeout(holder.lease().ttl(), holder.lost()).await.is_err());
+    assert!(table.commit(Txn::new().when(holder.fence())).await.unwrap().succeeded && !waiter.is_finished());
+    let token = holder.token();
+    holder.release().await.unwrap();
+    assert!(in_time(waiter).await.unwrap().unwrap().token() > token);
+}
+
+#[tokio::test]
+async fn only_a_write_that_was_sent_has_an_unknown_outcome() {
+    let (mut broker, _, _) = start().await;
+    let config = ClientConfig::default().request_timeout(Duration::from_secs(3));
+    let table = Client::connect([&broker.address], config).await.unwrap().table("kv");
+    table.put("a", "1").await.unwrap();
+    broker.pause();
+    let (write, read) = tokio::join!(in_time(table.put("a", "2")), in_time(table.get("a")));
+    assert!(matches!(write, Err(TableError::OutcomeUnknown { .. })), "{write:?}");
+    assert!(matches!(read, Err(TableError::TimedOut { .. })), "{read:?}");
+
+    broker.kill();
+    // The read makes the client notice that its connection is closed.
+    table.get("a").await.unwrap_err();
+    let write = table.put("a", "3").await;
+    assert!(matches!(write, Err(TableError::TimedOut { .. })), "{write:?}");
+}
+
+#[tokio::test]
+async fn tables_work_with_a_login_and_across_a_restart() {
+    let (mut broker, _, table) = start().await;
+    table.put("a", "1").await.unwrap();
+    broker.ok(&["user", "create", "ann", "--password-stdin"], b"secret\n");
+    broker.ok(&["acl", "create", "ann", "read,write", "topic:kv"], b"");
+    broker.kill();
+    broker.start_secured(&[]);
+    let config = ClientConfig::default().connect_timeout(Duration::from_secs(30));
+    let config = config.credentials(Credentials::password("ann", "secret"));
+    let client = Client::connect([&broker.address], config).await.unwrap();
+    let table = client.table("kv");
+    let mut watch = table.watch_from(KeyRange::key("a"), Revision(1));
+    assert_eq!(next_put(&mut watch).await.value, "1");
+    let denied = client.table("other").get("a").await;
+    assert!(
+        matches!(&denied, Err(TableError::Refused { refusal, .. }) if refusal.code == ErrorCode::NotAuthorized)
+    );
+
+    // The restarted broker no longer accepts the client's ticket.
+    broker.kill();
+    broker.start_secured(&[]);
+    assert_eq!(table.increment("a", 1).await, Ok(2));
+    assert_eq!(next_put(&mut watch).await.value, "2");
+}
