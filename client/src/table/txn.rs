@@ -188,7 +188,7 @@ pub struct TxnOutcome {
     pub results: Vec<OperationResult>,
 }
 
-/// The result of one [`Operation`].
+/// The keys or the count that a transaction returns for each [`Operation`] of the branch that ran.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum OperationResult {

@@ -34,12 +34,12 @@ pub struct PutArgs {
     fence: FenceArgs,
 }
 
-/// The options of `raftline table delete`.
 #[derive(Debug, Args)]
 #[command(
     group = ArgGroup::new("keys").required(true).multiple(true).args(["key", "prefix", "from", "until", "all"]),
     override_usage = "raftline table delete [OPTIONS] <TABLE> <KEY|--prefix <PREFIX>|--from <KEY>|--until <KEY>|--all>"
 )]
+/// The options of `raftline table delete`.
 pub struct DeleteKeysArgs {
     /// Table name.
     table: String,
