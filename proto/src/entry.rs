@@ -343,7 +343,11 @@ impl core::fmt::Display for EntryError {
                 write!(formatter, "an entry has the unknown kind {found}")
             }
             Self::Id { found } => {
-                write!(formatter, "entry {} of term {} is out of range", found.index, found.term)
+                write!(
+                    formatter,
+                    "the entry's index ({}) or term ({}) is out of range",
+                    found.index, found.term
+                )
             }
             Self::PayloadTooLarge { found } => write!(
                 formatter,
@@ -357,7 +361,7 @@ impl core::fmt::Display for EntryError {
                 write!(formatter, "checksum mismatch: {stored:08x} stored, {computed:08x} computed")
             }
             Self::Payload { kind, reason } => {
-                write!(formatter, "the payload is not a valid {kind:?}: {reason}")
+                write!(formatter, "the payload is not a valid {kind:?} entry: {reason}")
             }
             Self::Batch(reason) => write!(formatter, "the payload is not a valid batch: {reason}"),
             Self::Stamp { id, what, header, batch } => {

@@ -394,7 +394,10 @@ fn consecutive_batches_are_split() {
 #[test]
 fn errors_have_a_remedy_and_identify_corruption() {
     let message = BatchError::Magic { found: 1 }.to_string();
-    assert_eq!(message, "record format 1 (magic) is not supported: send format 2, as of Kafka 0.11");
+    assert_eq!(
+        message,
+        "record format 1 (magic) is not supported: use a client that sends format 2, which Kafka 0.11 introduced"
+    );
     assert!(BatchError::Crc { stored: 1, computed: 2 }.is_corrupt());
     assert!(!BatchError::Control.is_corrupt());
 }

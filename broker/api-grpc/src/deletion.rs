@@ -32,20 +32,21 @@ fn refusal(place: PartitionName<'_>, why: &DeleteError) -> Error {
             ErrorCode::OffsetOutOfRange,
             format!(
                 "{place} ends at offset {high_watermark}, so records cannot be deleted up to offset {asked}: \
-                 choose an offset up to its end"
+                 choose offset {high_watermark} or lower"
             ),
         ),
         DeleteError::CompactedOnly => errors::error(
             ErrorCode::InvalidRequest,
             format!(
-                "records cannot be deleted, because {place} is only compacted: add `delete` to its \
-                 cleanup.policy first"
+                "records cannot be deleted, because {place} is only compacted (cleanup.policy=compact). Add \
+                 `delete` to the topic's cleanup.policy first"
             ),
         ),
         DeleteError::LeadershipLost { .. } | DeleteError::TimedOut => errors::error(
             ErrorCode::TimedOut,
             format!(
-                "the deletion in {place} was not confirmed by a majority and may still take effect: try again"
+                "the records in {place} may or may not be deleted, because a majority of the replicas did not \
+                 confirm the deletion: try again"
             ),
         ),
         DeleteError::Busy => errors::busy(),

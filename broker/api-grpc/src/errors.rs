@@ -182,8 +182,9 @@ pub(crate) fn produce(place: PartitionName<'_>, found: &ProduceError) -> Error {
         ProduceError::NotLeader { leader, .. } => not_leader(place, *leader),
         ProduceError::LeadershipLost { leader } => {
             let message = format!(
-                "this broker lost the leadership of {place} before a majority answered, so the batch may or \
-                 may not have been written: an idempotent producer can send it again"
+                "this broker lost the leadership of {place} before a majority of the replicas confirmed the \
+                 batch, so the batch may or may not have been written: an idempotent producer can send it \
+                 again"
             );
             let leader_node = leader.map(|node| node.0);
             Error { leader_node, ..error(ErrorCode::LeadershipLost, message) }
@@ -191,17 +192,17 @@ pub(crate) fn produce(place: PartitionName<'_>, found: &ProduceError) -> Error {
         ProduceError::TimedOut => error(
             ErrorCode::TimedOut,
             format!(
-                "no majority of {place}'s replicas answered in time, so the batch may or may not have been \
-                 written: an idempotent producer can send it again"
+                "no majority of the replicas of {place} answered in time, so the batch may or may not have \
+                 been written: an idempotent producer can send it again"
             ),
         ),
         ProduceError::Busy => busy(),
         ProduceError::DiskFull { free_bytes, reserve_bytes } => error(
             ErrorCode::DiskFull,
             format!(
-                "the batch was rejected: the disk of {place}'s leader has {free_bytes} bytes free and \
-                 keeps {reserve_bytes} in reserve. Free disk space (lower retention, delete topics or grow \
-                 the disk), then try again"
+                "the batch for {place} was rejected, because the leader's disk is almost full: it has \
+                 {free_bytes} bytes free and keeps {reserve_bytes} in reserve. Free disk space (lower \
+                 retention, delete topics or grow the disk), then try again"
             ),
         ),
         ProduceError::TooLarge { batch_bytes, bytes_max } => error(
@@ -221,8 +222,8 @@ pub(crate) fn produce(place: PartitionName<'_>, found: &ProduceError) -> Error {
         ProduceError::ProducerFenced { current, found } => error(
             ErrorCode::ProducerFenced,
             format!(
-                "the producer is fenced: {place} has seen its epoch {current}, but the batch has epoch {found}. A \
-                 newer instance of the producer took over"
+                "the producer is fenced: a newer instance of it took over. The batch has producer epoch \
+                 {found}, but {place} has already seen epoch {current}"
             ),
         ),
         ProduceError::Stopping => stopping(),

@@ -118,8 +118,8 @@ impl hyper::body::Body for FetchBody {
             if let Some(bytes) = self.reply.next_chunk() {
                 // Checked after the copy, because the copy itself may have read zeros from a lost page.
                 if pages_lost() != self.lost_before {
-                    let why = "the fetch failed because part of a log file became unreadable while the \
-                               response was queued: try again";
+                    let why = "the fetch failed because part of a log file became unreadable before the \
+                         response was sent: try again";
                     return Poll::Ready(Some(Err(Status::unavailable(why))));
                 }
                 let (_unwritten, written) = oneshot::channel();

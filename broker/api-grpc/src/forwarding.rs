@@ -107,7 +107,8 @@ impl Forwarding for ForwardingService {
         self.check(&cluster_name)?;
         self.0.audit_writer.append_audit(batch).await.ok_or_else(|| {
             Status::unavailable(
-                "the audit batch was not committed: this broker may no longer lead the audit topic",
+                "the forwarded audit events were not committed: the receiving broker may no longer lead the \
+                 audit topic",
             )
         })?;
         Ok(Response::new(AppendAuditReply {}))

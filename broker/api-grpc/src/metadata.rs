@@ -26,9 +26,13 @@ pub(crate) async fn metadata(
     request: MetadataRequest,
 ) -> Result<MetadataReply, Status> {
     broker.view.current().await;
-    let freshness = await_consistency(broker, GroupId::COORDINATOR, request.consistency).await.map_err(|_| {
-Status::unavailable("a majority could not confirm that this broker's metadata is current: try again, use another broker, or \
- request CONSISTENCY_LOCAL") })?;
+    let freshness =
+        await_consistency(broker, GroupId::COORDINATOR, request.consistency).await.map_err(|_| {
+            Status::unavailable(
+                "this broker could not confirm with the metadata quorum that its metadata is current. Try \
+     again or use another broker. To accept metadata that may be stale, request CONSISTENCY_LOCAL",
+            )
+        })?;
     let applied = broker.view.image().applied.0;
     let mut topics = Vec::new();
     if request.topics.is_empty() {

@@ -212,7 +212,7 @@ async fn try_transfer(broker: &Broker, request: TransferRequest) -> Result<(), E
         TransferFailure::NoReplica(replicas) => {
             let replicas: Vec<String> = replicas.iter().map(NodeId::to_string).collect();
             invalid(format!(
-                "broker {wanted} has no replica of {place}: choose one of {}",
+                "broker {wanted} has no replica of {place}: choose one of the brokers {}",
                 replicas.join(", ")
             ))
         }

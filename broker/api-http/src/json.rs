@@ -201,7 +201,7 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for JsonBody<T> {
             && kind != "application/octet-stream"
         {
             let text = format!(
-                "HTTP 415 Unsupported Media Type: send it with the header Content-Type: {MEDIA_TYPE}"
+                "HTTP 415 Unsupported Media Type: send the body with the header Content-Type: {MEDIA_TYPE}"
             );
             return Err(HttpError::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, 415, text));
         }

@@ -297,7 +297,8 @@ async fn handle_request(asked: Endpoint, mut request: Request, next: Next) -> Re
         }
         Err(_) => {
             admitted.count_error();
-            let text = "the request timed out and may or may not have taken effect: check, then try again";
+            let text = "the request timed out and may or may not have taken effect: check whether it did \
+                 before you try again";
             HttpError::new(StatusCode::INTERNAL_SERVER_ERROR, 50002, text).into_response()
         }
     }

@@ -65,8 +65,8 @@ fn startup_configs(listener: &ListenerState) -> Vec<ConfigRow> {
             "group.consumer.migration.policy",
             groups.migration.name().to_owned(),
             STRING,
-            "Whether a group that has members may switch from the classic protocol to the consumer protocol \
-             (upgrade), back (downgrade), or both ways (--group-consumer-migration-policy).",
+            "The protocol changes allowed while a group has members: from the classic to the consumer protocol \
+             (upgrade), the reverse (downgrade), or both (--group-consumer-migration-policy).",
         ),
         (
             "group.consumer.session.timeout.ms",

@@ -75,7 +75,8 @@ fn described(
             let own = metadata::node_id(listener.broker.identity.node());
             if !resource.resource_name.is_empty() && *resource.resource_name != own.to_string() {
                 let why = format!(
-                    "send the request to broker {} itself: this is broker {own}",
+                    "the request for the configs of broker {} reached broker {own}. Send it to the broker that \
+                     it names",
                     &*resource.resource_name
                 );
                 return Err((ErrorCode::InvalidRequest, why));

@@ -96,8 +96,8 @@ pub(crate) async fn serve(listener: Arc<ListenerState>, connection: Connection) 
         Err(CloseReason::Unacknowledged(why)) => {
             if let Some(left_out) = listener.log_limit.admit(listener.broker.clock.monotonic()) {
                 let left_out = (left_out > 0).then_some(left_out);
-                let failed = "Kafka connection closed, because that is the only way to tell the client \
-                     that a produce with acks=0 failed";
+                let failed = "Kafka connection closed, because a produce with acks=0 failed. Such requests get \
+                     no response, so the disconnect is how the client learns of the failure";
                 tracing::info!(peer = address.map(tracing::field::display), %why, left_out, "{failed}");
             }
         }
@@ -439,7 +439,8 @@ async fn mute(listener: &ListenerState, time: Duration) -> Result<(), CloseReaso
     listener.broker.admission.throttle(time.min(limits::MUTE_MAX)).await;
     if time > limits::MUTE_MAX {
         Err(CloseReason::refused(
-            "the client is so far over a quota that its throttle time exceeds the maximum",
+            "the client exceeded a quota by so much that the broker disconnected it instead of throttling it \
+             further",
         ))
     } else {
         Ok(())
@@ -475,7 +476,8 @@ async fn write_responses(
         let answer = later.await?;
         if pages_lost() != lost_before {
             // Some of the response's bytes may now be zeros, and not every client verifies checksums.
-            let why = "part of a log file became unreadable while the response was queued";
+            let why = "part of a log file became unreadable before the response was sent, so the response \
+                 might have contained corrupt records";
             return Err(CloseReason::refused(why));
         }
         let written = timeout(limits::KAFKA_WRITE_TIMEOUT, write_all(&mut writer, answer)).await;

@@ -109,8 +109,8 @@ async fn elect_one(
             Some(_) => refused(ErrorCode::ElectionNotNeeded, "the partition has a leader"),
             None => refused(
                 ErrorCode::EligibleLeadersNotAvailable,
-                "no leader can be elected until a majority of the replicas is up: an unclean election could lose \
-                 acknowledged records",
+                "no leader can be elected until a majority of the replicas is up. Raftline does not perform \
+                 unclean elections, because they could lose acknowledged records",
             ),
         };
     }

@@ -110,7 +110,10 @@ pub(crate) async fn describe_cluster(
     // Type 1 is brokers. Type 2 is dedicated controllers, which Raftline does not have.
     if request.endpoint_type != 1 {
         return answer.with_error_code(ErrorCode::UnsupportedEndpointType.code()).with_error_message(Some(
-            text("every broker is also a controller: request broker endpoints instead"),
+            text(
+                "Raftline has no separate controller endpoints, because the controller runs inside the \
+                 brokers. Request broker endpoints instead",
+            ),
         ));
     }
     let outlook = listener.broker.liveness.snapshot();

@@ -283,8 +283,8 @@ fn not_leader(listener: &ListenerState, index: i32, record: &PartitionRecord) ->
 fn error_message(found: &ProduceError) -> String {
     match found {
         ProduceError::DiskFull { free_bytes, reserve_bytes } => format!(
-            "the leader's disk has {free_bytes} bytes free and keeps {reserve_bytes} in reserve, so the batch was \
-             rejected: free disk space"
+            "the batch was rejected, because the leader's disk is almost full: it has {free_bytes} bytes free \
+             and keeps {reserve_bytes} in reserve. Free some disk space"
         ),
         ProduceError::TooLarge { batch_bytes, bytes_max } => {
             format!("a batch of {batch_bytes} bytes exceeds the topic's max.message.bytes of {bytes_max}")
@@ -296,11 +296,13 @@ fn error_message(found: &ProduceError) -> String {
             format!("producer epoch {found} is fenced: the current epoch is {current}")
         }
         ProduceError::TimedOut => {
-            "no majority answered in time: the batch may or may not have been written".into()
+            "no majority of the replicas answered in time, so the batch may or may not have been written"
+                .into()
         }
         ProduceError::Busy => "too many requests are queued for this partition: nothing was appended".into(),
         ProduceError::LeadershipLost { .. } => {
-            "leadership was lost before a majority answered: the batch may or may not have been written"
+            "this broker lost the partition's leadership before a majority of the replicas confirmed the \
+             batch, so the batch may or may not have been written"
                 .into()
         }
         ProduceError::UnknownGroup | ProduceError::NotLeader { .. } | ProduceError::Stopping => {
@@ -348,7 +350,8 @@ const fn unknown(version: i16) -> ErrorCode {
 
 const TOPIC_IDS_FROM: i16 = 13;
 
-const REPEATED_PARTITION: &str = "nothing was appended: the request already has a compressed batch for this partition; send one batch per partition";
+const REPEATED_PARTITION: &str = "this batch was not appended, because the request already has a compressed \
+     batch for the same partition. Send one batch per partition";
 
 #[cfg(test)]
 mod tests {

@@ -119,7 +119,7 @@ fn changes(entry: &alter_client_quotas_request::EntryData) -> Result<Vec<AccessR
         };
         check(&change)?;
         if changes.insert(kind, change).is_some() {
-            return Err(format!("{kind} appears in the request more than once"));
+            return Err(format!("the quota {kind} appears in the request more than once"));
         }
     }
     Ok(changes.into_values().collect())
@@ -129,7 +129,8 @@ fn warn_of_mutation_rate(listener: &ListenerState, entry: &alter_client_quotas_r
     let is_set = entry.ops.iter().any(|op| &*op.key == MUTATION_RATE && !op.remove);
     if is_set && listener.log_limit.admit(listener.broker.clock.monotonic()).is_some() {
         tracing::warn!(
-            "ignored the quota {MUTATION_RATE}: Raftline does not limit the rate of topic changes; use ACLs to restrict them"
+            "ignored the quota {MUTATION_RATE}: Raftline does not limit the rate of topic changes. Use ACLs to \
+             restrict who can change topics"
         );
     }
 }

@@ -75,8 +75,8 @@ async fn reassign(
         let count = known.map_or(replicas.len(), |known| known.wanted().count());
         if count != replicas.len() {
             let why = format!(
-                "this request does not allow the replication factor to change, but the partition has {count} \
-                 replicas, and would have {}",
+                "the reassignment would change the replication factor from {count} to {}, but the request does \
+                 not allow that change",
                 replicas.len()
             );
             return wrong(ErrorCode::InvalidReplicationFactor, &why);

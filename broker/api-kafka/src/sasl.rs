@@ -86,7 +86,7 @@ impl SaslSession {
             | (SaslState::Exchanging { .. }, Api::SaslAuthenticate) => Ok(true),
             (SaslState::Serving, Api::SaslHandshake) => Ok(self.client.expires.is_some()),
             _ if !self.serves() => Err(self.reject(&format!(
-                "the client sent {api} before the login is complete: this listener needs SASL"
+                "the client sent {api} before it had logged in, but this listener needs SASL"
             ))),
             _ if self.client.has_expired(&self.broker.clock) => {
                 Err(CloseReason::refused("the client's login has expired"))

@@ -263,8 +263,11 @@ pub(crate) async fn add_partitions(
             Err(denied)
         } else if there.is_some_and(|there| usize::try_from(count).is_ok_and(|count| count <= there)) {
             let there = there.unwrap_or_default();
-            let why =
-                format!("the topic has {there} partitions; the new count of {} must be higher", topic.count);
+            let why = format!(
+                "the topic has {there} partitions, and the requested count of {} is not higher. \
+                     Partitions can only be added",
+                topic.count
+            );
             Err(refused(ErrorCode::InvalidPartitions, why))
         } else {
             let wanted = topic.assignments.into_iter().flatten().map(|partition| partition.broker_ids);

@@ -123,15 +123,16 @@ pub const KEYS: &[Key] = &[
     unset(
         "adopt-copy-token",
         "TOKEN",
-        "Allow the broker to start on a copied data directory, such as after a move to a new disk. Start it \
-         without this option first: it exits and prints the token, which is valid for that copy only",
+        "Allow the broker to start on a copied data directory, such as after a move to a new disk. To get the \
+         token, start the broker without this option: it prints the token and exits. The token is valid for \
+         that copy only",
     ),
     one(
         "grpc",
         "[SCHEME://]HOST:PORT",
         "127.0.0.1:9192",
-        "gRPC listener for clients and brokers; port 0 picks a free port. SCHEME is tls, mtls, sasl, \
-         sasl+tls or sasl+mtls. Prefix it with optional+ to also accept clients without TLS or a login",
+        "gRPC listener for clients and brokers; port 0 picks a free port. SCHEME is tls, mtls, sasl, sasl+tls \
+         or sasl+mtls. Prefix SCHEME with optional+ to also accept clients without TLS or a login",
     ),
     unset(
         "advertise-grpc",
@@ -184,11 +185,16 @@ pub const KEYS: &[Key] = &[
         "HOST:PORT",
         "Address of the etcd listener in etcd's member list [default: the listener's address]",
     ),
-    one("etcd-table", "NAME", "etcd", "Table that the etcd listener serves. It is created on first use"),
+    one(
+        "etcd-table",
+        "NAME",
+        "etcd",
+        "Key-value table that the etcd listener serves. It is created on first use",
+    ),
     unset(
         "table-memory",
         "SIZE",
-        "Memory that all table replicas on this broker may use together [default: half of the machine's memory]",
+        "Total memory for the key-value tables (etcd API) on this broker [default: half of the machine's memory]",
     ),
     unset(
         "rack",
@@ -248,8 +254,8 @@ pub const KEYS: &[Key] = &[
         "metrics-series-max",
         "N",
         "100",
-        "At most N topics and N consumer groups get their own metric series; the rest are summed under the \
-         name (others)",
+        "At most N topics and N consumer groups get their own metric series; the rest are summed in one series \
+         labelled `(others)`",
     ),
     one("trace-every", "N", "0", "Trace one in every N requests, up to 100 per second; 0 disables tracing"),
     unset(
@@ -302,8 +308,8 @@ pub const KEYS: &[Key] = &[
         "group-consumer-migration-policy",
         "bidirectional|upgrade|downgrade|disabled",
         "bidirectional",
-        "Whether a group that has members may switch from the classic protocol to the consumer protocol \
-         (upgrade), back (downgrade), or both ways",
+        "Protocol changes allowed while a group has members: from the classic to the consumer protocol \
+         (upgrade), the reverse (downgrade), or both",
     ),
     one(
         "offsets-retention-minutes",
@@ -324,7 +330,7 @@ pub const KEYS: &[Key] = &[
         "broker-session-timeout-ms",
         "MS",
         "9000",
-        "How long a broker that is down stays in the metadata returned to Kafka clients",
+        "How long Metadata responses to Kafka clients still list a broker after it goes down",
     ),
     one(
         "election-timeout-min-ms",
@@ -357,7 +363,8 @@ pub const KEYS: &[Key] = &[
         "PERCENT",
         "0",
         "Enable leader leases, which let a leader serve linearizable gRPC reads without contacting its \
-         followers. The value is the most that two brokers' clocks can differ in speed; 0 disables leases",
+         followers. The value is the largest expected difference in clock speed between two brokers, in \
+         percent; 0 disables leases",
     ),
     one(
         "replace-voter-after-ms",

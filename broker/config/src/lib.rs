@@ -182,8 +182,8 @@ pub enum ConfigError {
     },
     /// A required key is not set.
     #[error(
-        "`{key}` is not set: give --{key}, set {variable} in the environment or `{key}` in the configuration file, or \
-     start with --dev"
+        "`{key}` is not set: give --{key}, set {variable} in the environment, or set `{key}` in the \
+         configuration file. For a development broker, start with --dev instead"
     )]
     Missing { key: &'static str, variable: String },
     /// The setting `key` is missing, although the setting `by` requires it.
@@ -222,11 +222,10 @@ pub fn unknown_variable_warnings() -> Vec<String> {
     let line = |(name, nearest): (String, Option<String>)| match nearest {
         Some(nearest) => {
             format!(
-                "the environment sets {name}, which is not a known setting: did you mean {nearest}? Unset \
-                 it if not"
+                "the environment sets {name}, which is not a known setting and is ignored: did you mean {nearest}?"
             )
         }
-        None => format!("the environment sets {name}, which is not a known setting: unset it"),
+        None => format!("the environment sets {name}, which is not a known setting and is ignored: unset it"),
     };
     keys::unknown_variables(names).into_iter().map(line).collect()
 }
@@ -432,8 +431,8 @@ impl Reader<'_> {
         }
         if !peers.contains_key(&node) {
             let expected = format!(
-                "a list that includes this broker (node-id {node}); to add a broker to an existing \
-                 cluster, use --join with the address of any broker"
+                "a list that includes this broker (node-id {node}). To add a broker to an existing cluster, \
+                 use --join with the address of any broker"
             );
             return Err(self.invalid("peer", &expected));
         }
@@ -483,8 +482,8 @@ impl Reader<'_> {
                 if host == bound && port != listening && listening != "0" =>
             {
                 let expected = format!(
-                    "{own}, this broker's address in --peer, because brokers and clients share the gRPC port; if \
-                     the ports must differ, set --advertise-grpc"
+                    "{own}, which is this broker's address in --peer. Other brokers connect to that address, \
+                     so the gRPC listener must use its port. If the ports must differ, set --advertise-grpc"
                 );
                 Err(self.invalid("grpc", &expected))
             }
@@ -507,7 +506,7 @@ impl Reader<'_> {
         if advertised.is_some() && bound.is_none() {
             return Err(self.invalid(
                 "advertise-http",
-                "an HTTP listener to advertise, but none is configured; set --http too",
+                "--http to be set too, because without it there is no HTTP listener to advertise",
             ));
         }
         Ok(advertised)

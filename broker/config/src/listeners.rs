@@ -94,7 +94,7 @@ impl Reader<'_> {
                 (None, []) => {
                     return Err(self.invalid(
                         KEY,
-                        "a Kafka listener to advertise, but none is configured; set --kafka too",
+                        "--kafka to be set too, because without it there is no Kafka listener to advertise",
                     ));
                 }
                 (None, _) => {
@@ -117,7 +117,8 @@ impl Reader<'_> {
             Some(unknown) => {
                 let names: Vec<&str> = listeners.iter().map(|listener| listener.name.as_str()).collect();
                 let expected = match names.as_slice() {
-                    [] => "a Kafka listener to advertise, but none is configured; set --kafka too".to_owned(),
+                    [] => "--kafka to be set too, because without it there is no Kafka listener to advertise"
+                        .to_owned(),
                     names => {
                         format!(
                             "the name of a --kafka listener, but {unknown} is not one of: {}",
@@ -168,8 +169,8 @@ fn named(text: &str) -> Result<ListenerAddress, String> {
         Some((scheme, address)) => {
             let expected = || {
                 format!(
-                    "{scheme}={address} if {scheme} is the listener's name. The part before :// selects \
-                     security, and must be {SCHEMES}"
+                    "a security scheme before :// ({SCHEMES}). If {scheme} is the listener's name, write \
+                     {scheme}={address}"
                 )
             };
             (ListenerSecurity::of_scheme(scheme).ok_or_else(expected)?, address)

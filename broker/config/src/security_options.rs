@@ -111,8 +111,8 @@ impl Reader<'_> {
             let unused = |_| {
                 Err(self.invalid(
                     "tls-cert",
-                    "--peer-tls or a listener scheme such as tls:// as well, because otherwise the certificate is \
-                     unused and nothing is encrypted",
+                    "TLS to be enabled as well. Without it, the certificate is unused and nothing is \
+                     encrypted. Set --peer-tls, or give a listener a scheme such as tls://",
                 ))
             };
             return server.map_or(Ok(None), unused);

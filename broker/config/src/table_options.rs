@@ -44,7 +44,7 @@ impl Reader<'_> {
     fn etcd(&self) -> Result<Option<EtcdListener>, ConfigError> {
         let advertise = self.advertised("advertise-etcd", "broker1.example:2379")?;
         let Some((security, bind)) = self.listener("etcd")? else {
-            let expected = "an etcd listener to advertise, but none is configured; set --etcd too";
+            let expected = "--etcd to be set too, because without it there is no etcd listener to advertise";
             return advertise.map_or(Ok(None), |_| Err(self.invalid("advertise-etcd", expected)));
         };
         let is_default =

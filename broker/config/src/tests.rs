@@ -238,7 +238,7 @@ fn kafka_listener_errors_describe_the_expected_values() {
         (&["--kafka", "A=a:1", "--advertise-kafka", "B=c:1"], "B is not one of: A"),
         (&["--kafka", "A=a:1", "--advertise-kafka", "A=c:1,A=d:1"], "A has two"),
         (&["--kafka", "A=a:1", "--advertise-kafka", "A=0.0.0.0:1"], "that clients can connect to"),
-        (&["--advertise-kafka", "a:1"], "set --kafka too"),
+        (&["--advertise-kafka", "a:1"], "--kafka to be set too"),
     ];
     for (args, expected) in cases {
         let found = error(&[BASE, args].concat(), &[]);

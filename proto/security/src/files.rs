@@ -165,7 +165,7 @@ fn read_private(path: &Path) -> Result<Vec<u8>, FileError> {
     if found.is_file() && found.mode() & forbidden != 0 {
         let mode = found.mode() & 0o777;
         let reason = format!(
-            "others can read or change this secret (mode {mode:o}): run chmod 600 {}",
+            "other users can read or change this secret file (mode {mode:o}): run chmod 600 {}",
             path.display()
         );
         return Err(FileError::new(path, reason));

@@ -35,9 +35,14 @@ pub enum TokenError {
     Expired,
     #[error("the token is not valid yet: check the clocks of the broker and the token's issuer")]
     NotYet,
-    #[error("the token is from another issuer than the one that the broker is configured to accept")]
+    #[error(
+        "the token is from another issuer: its iss claim does not match the broker's oauth-issuer setting"
+    )]
     Issuer,
-    #[error("the token is for another audience than those that the broker is configured to accept")]
+    #[error(
+        "the token is for another audience: it names none of the audiences in the broker's oauth-audience \
+         setting"
+    )]
     Audience,
     #[error("the token lacks a required claim: its user, issuer or expiry")]
     Incomplete,

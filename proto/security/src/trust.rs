@@ -131,7 +131,8 @@ impl ServerCertVerifier for TrustStore {
             Some(parsed) if self.find_pinned(certificate).is_some() && has_common_name(&parsed, name) => {}
             Some(_) => {
                 return Err(explained(format!(
-                    "the server's certificate is not valid for {}, because it has no subjectAltName: {REISSUE_SERVER}",
+                    "the server's certificate is not valid for {}, because it has no subjectAltName. To fix \
+                     this, {REISSUE_SERVER}",
                     name.to_str()
                 )));
             }

@@ -169,7 +169,11 @@ impl fmt::Display for BatchError {
                 write!(formatter, "truncated record batch: {needed} bytes needed, {available} available")
             }
             Self::Trailing { batch_bytes, available } => {
-                write!(formatter, "one record batch of {batch_bytes} bytes expected, {available} bytes found")
+                write!(
+                    formatter,
+                    "the data must be exactly one record batch, but it has {available} bytes and \
+                     its first batch has only {batch_bytes}"
+                )
             }
             Self::Length { found } => {
                 write!(formatter, "batch length {found} is too small for a batch header")
@@ -180,7 +184,8 @@ impl fmt::Display for BatchError {
             Self::Magic { found } => {
                 write!(
                     formatter,
-                    "record format {found} (magic) is not supported: send format 2, as of Kafka 0.11"
+                    "record format {found} (magic) is not supported: use a client that sends format 2, which \
+                     Kafka 0.11 introduced"
                 )
             }
             Self::Crc { stored, computed } => {
@@ -198,8 +203,8 @@ impl fmt::Display for BatchError {
             }
             Self::LastOffsetDelta { record_count, last_offset_delta } => write!(
                 formatter,
-                "last offset delta {last_offset_delta} does not match {record_count} records with consecutive \
-                 offsets"
+                "the batch header is inconsistent: its last offset delta of {last_offset_delta} does not match \
+                 its record count of {record_count}"
             ),
             Self::Producer { id, epoch, base_sequence } => write!(
                 formatter,
@@ -209,7 +214,11 @@ impl fmt::Display for BatchError {
             Self::Control => {
                 write!(formatter, "a client may not write transaction markers (control batches)")
             }
-            Self::Transactional => write!(formatter, "transactions are not supported: send plain batches"),
+            Self::Transactional => write!(
+                formatter,
+                "transactions are not supported: produce without \
+                 transactional.id"
+            ),
             Self::Attributes { found } => {
                 write!(
                     formatter,
@@ -217,7 +226,7 @@ impl fmt::Display for BatchError {
                 )
             }
             Self::Record { at, reason } => {
-                write!(formatter, "record {at} of the batch is malformed: {reason}")
+                write!(formatter, "record {at} of the batch is invalid: {reason}")
             }
             Self::Unpack { codec } => {
                 write!(formatter, "the records are not valid {codec} data: check the producer's compression")
@@ -236,7 +245,7 @@ impl fmt::Display for RecordError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Malformed(error) => write!(formatter, "{error}"),
-            Self::Length { found } => write!(formatter, "length {found}"),
+            Self::Length { found } => write!(formatter, "a length field has the invalid value {found}"),
             Self::Trailing { bytes } => {
                 write!(formatter, "the record has {bytes} unexpected bytes after its last field")
             }
@@ -246,8 +255,8 @@ impl fmt::Display for RecordError {
             Self::Timestamp => write!(formatter, "the record's timestamp does not fit in 64 bits"),
             Self::TimestampRefused { found, first, last } => write!(
                 formatter,
-                "its timestamp {} is not within message.timestamp.before.max.ms and \
-                 message.timestamp.after.max.ms: the topic currently accepts {} to {}",
+                "its timestamp {} is too far from the broker's time. The topic currently accepts {} to {} (see \
+                 message.timestamp.before.max.ms and message.timestamp.after.max.ms)",
                 found.get(),
                 first.get(),
                 last.get()
@@ -261,16 +270,17 @@ impl fmt::Display for RecordError {
             Self::NoSchemaId { part } => write!(
                 formatter,
                 "the record's {0} does not begin with a zero byte and a schema id, but the topic has \
-                 confluent.{0}.schema.validation on: use a serialiser that works with the schema registry",
+                 confluent.{0}.schema.validation enabled. Use a serialiser that works with the schema \
+                 registry",
                 part.name()
             ),
             Self::SchemaRefused { part, id, .. } => write!(
                 formatter,
                 "the record's {0} uses schema {id}, which is not registered under the subject that the topic \
-                 requires (confluent.{0}.subject.name.strategy): register it there first",
+                 requires (confluent.{0}.subject.name.strategy). Register the schema under that subject first",
                 part.name()
             ),
-            Self::HeaderCount { found } => write!(formatter, "{found} headers"),
+            Self::HeaderCount { found } => write!(formatter, "its header count of {found} is not valid"),
             Self::AfterLast { bytes } => write!(formatter, "{bytes} bytes follow the last record"),
         }
     }

@@ -51,7 +51,8 @@ impl fmt::Display for PayloadError {
         match self {
             Self::Version { found } => write!(
                 formatter,
-                "payload version {found} is not supported, only version {VERSION} is: run a newer Raftline"
+                "payload version {found} is not supported (this build reads only version {VERSION}): run a \
+                 newer Raftline"
             ),
             Self::Tag { found } => {
                 write!(
@@ -65,7 +66,8 @@ impl fmt::Display for PayloadError {
             Self::TrimReason { found } => {
                 write!(
                     formatter,
-                    "reason {found} for deleting records is unknown to this version: run a newer Raftline"
+                    "a command to delete records has the reason code {found}, which is unknown to this \
+                     version: run a newer Raftline"
                 )
             }
             Self::Gap { expected, found } => {
@@ -80,7 +82,7 @@ impl fmt::Display for PayloadError {
             Self::Limit { what, found, max } => {
                 write!(formatter, "{found} {what} exceed the limit of {max}")
             }
-            Self::Order { what } => write!(formatter, "{what} are not in ascending order without repeats"),
+            Self::Order { what } => write!(formatter, "{what} are out of order or contain duplicates"),
             Self::NoVoters => write!(formatter, "a Raft group's member list needs at least one voter"),
             Self::NoBatches { producer } => {
                 write!(

@@ -71,8 +71,8 @@ impl TableCall {
             None if is_of_etcd => broker.tables.options.etcd_table.clone(),
             None => {
                 return Err(Status::invalid_argument(format!(
-                    "this is Raftline's gRPC listener: connect etcd's clients to the --etcd listener, or name a table \
-                     in the header {TABLE_HEADER}"
+                    "an etcd request on Raftline's gRPC listener must name a key-value table. Connect to the \
+                     --etcd listener instead, or name the table in the header {TABLE_HEADER}"
                 )));
             }
         };

@@ -40,18 +40,23 @@ pub(super) fn of_table(error: TableError) -> Status {
         TableError::EmptyKey => invalid("etcdserver: key is not provided", "a key must not be empty"),
         TableError::KeyNotFound => invalid(
             "etcdserver: key not found",
-            "the request keeps the value or lease of a key that does not exist, or has an empty operation",
+            "a put with ignore_value or ignore_lease names a key that does not exist, or a transaction \
+             contains an empty operation",
         ),
-        TableError::ValueProvided => {
-            invalid("etcdserver: value is provided", "a put that keeps the old value must not give a new one")
-        }
-        TableError::LeaseProvided => {
-            invalid("etcdserver: lease is provided", "a put that keeps the old lease must not give a new one")
-        }
+        TableError::ValueProvided => invalid(
+            "etcdserver: value is provided",
+            "a put with ignore_value keeps the old value, so it must \
+                 not contain a value",
+        ),
+        TableError::LeaseProvided => invalid(
+            "etcdserver: lease is provided",
+            "a put with ignore_lease keeps the old lease, so it must \
+                 not name a lease",
+        ),
         TableError::TooManyOperations => invalid(
             "etcdserver: too many operations in txn request",
-            "a transaction may have 128 comparisons and 128 operations per branch, and 1,024 in all with nested \
-             transactions: split it",
+            "the transaction is too large: split it. The limits are 128 comparisons, 128 operations per \
+             branch, and 1,024 in all, including nested transactions",
         ),
         TableError::DuplicateKey => invalid(
             "etcdserver: duplicate key given in txn request",

@@ -54,7 +54,7 @@ impl Maintenance for EtcdService {
         let (call, alarm) = TableCall::open(&self.0, request, DESCRIBE).await?;
         if alarm.action == ACTIVATE {
             return Err(Status::unimplemented(
-                "tables have no alarms: lower the table's quota to stop its growth",
+                "activating an etcd alarm is not supported. To stop a table from growing, lower its quota",
             ));
         }
         Ok(Response::new(AlarmResponse { header: call.header(0) }))

@@ -13,15 +13,16 @@ pub(super) fn refusal(group: &str, found: &GroupError) -> Error {
         GroupError::CoordinatorLoadInProgress => error(
             ErrorCode::Busy,
             format!(
-                "group `{group}` was not changed: its coordinator is starting or overloaded, or the \
-                 brokers' disks are full (see `raftline cluster health`); try again in a moment"
+                "group `{group}` was not changed, because its coordinator is starting or overloaded, or the \
+                 brokers' disks are full. Try again in a moment. If this persists, run `raftline cluster \
+                 health`"
             ),
         ),
         GroupError::CoordinatorNotAvailable => error(
             ErrorCode::TimedOut,
             format!(
-                "group `{group}`: the change may or may not have been written (it timed out, or the \
-                 brokers' disks are full): try again; if this persists, see `raftline cluster health`"
+                "the change to group `{group}` may or may not have been written, because the write timed out \
+                 or the brokers' disks are full. Try again. If this persists, run `raftline cluster health`"
             ),
         ),
         GroupError::GroupIdNotFound => not_found(&group),
@@ -36,7 +37,13 @@ pub(super) fn refusal(group: &str, found: &GroupError) -> Error {
         ),
         GroupError::InconsistentGroupProtocol => other_protocol(&group),
         GroupError::UnknownMemberId | GroupError::IllegalGeneration | GroupError::MemberIdRequired { .. } => {
-            error(ErrorCode::UnknownMember, format!("group `{group}` has no such member: join (again) first"))
+            error(
+                ErrorCode::UnknownMember,
+                format!(
+                    "group `{group}` has no such member: join the group first, \
+                 or rejoin it"
+                ),
+            )
         }
         GroupError::FencedMemberEpoch | GroupError::FencedInstanceId => error(
             ErrorCode::FencedMemberEpoch,

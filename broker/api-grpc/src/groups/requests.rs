@@ -208,8 +208,8 @@ pub(crate) async fn commit_offsets(
         request.offsets.into_iter().partition(|asked| is_of_earlier_topic(broker, context, asked));
     let stale = stale.into_iter().map(|CommittedOffset { topic, partition, .. }| {
         let text = format!(
-            "topic `{topic}` was deleted and recreated since this offset was read: continue reading, then \
-             commit again"
+            "the offset was not committed, because topic `{topic}` was deleted and recreated since the offset \
+             was read. Read from the new topic, then commit again"
         );
         PartitionFailure {
             topic,

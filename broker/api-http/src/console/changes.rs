@@ -50,9 +50,11 @@ pub(super) async fn transfer(
             "the leadership transfer started, but no other replica has taken over yet: if the leader does not \
                  change, try again",
         )),
-        Err(TransferFailure::NoCandidate) => {
-            Err(HttpError::unprocessable(422, "no other replica that could lead is up"))
-        }
+        Err(TransferFailure::NoCandidate) => Err(HttpError::unprocessable(
+            422,
+            "the leadership was not transferred: no other replica that could \
+                 lead is up",
+        )),
         Err(_) => Err(unavailable("the partition's leader is unavailable: try again")),
     }
 }

@@ -131,7 +131,8 @@ fn beginning(query: &ViewQuery, records_max: usize) -> Result<BrowseFrom, HttpEr
         ("time", Some(time)) => BrowseFrom::Time(time.try_into().unwrap_or(i64::MAX)),
         _ => {
             return Err(HttpError::malformed(
-                "`from` must be latest, start or end, or else offset or time with a `number`",
+                "the parameter `from` must be latest, start, end, offset or time. The values offset and time \
+                 also need the parameter `number`",
             ));
         }
     })

@@ -111,8 +111,12 @@ pub(super) async fn describe(Extension(viewer): Extension<Viewer>) -> Json<Value
 /// Starts a session for a user whose password or token the middleware has already verified. An existing session cookie
 /// cannot be used to start a new session.
 pub(super) async fn log_in(Extension(viewer): Extension<Viewer>) -> Result<Response, HttpError> {
-    let lacking =
-        || HttpError::malformed("a login needs an Authorization header, and a listener with SASL enabled");
+    let lacking = || {
+        HttpError::malformed(
+            "the login failed, because the request has no Authorization header or this \
+             listener does not have SASL enabled",
+        )
+    };
     let (mut login, clock) = (viewer.login.clone().ok_or_else(lacking)?, viewer.broker.clock);
     let ends = *login.expires.insert(clock.no_later_than(login.expires, SESSION_LIFETIME));
     Ok(viewer.set_cookie(

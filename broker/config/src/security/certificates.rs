@@ -144,7 +144,8 @@ impl LoadedFiles {
         let own = Arc::new(files::read_key_pair(&files.server.0, &files.server.1)?);
         if trust::is_version_1(&own.cert[0]) {
             tracing::warn!(
-                "{} is an X.509 version 1 certificate, which Raftline's own clients accept only if it is in their trust file: {}",
+                "{} is an X.509 version 1 certificate. Raftline's own clients reject it unless it is in their \
+                 trust file. To avoid that, {}",
                 files.server.0.display(),
                 trust::REISSUE_SERVER
             );
@@ -156,9 +157,10 @@ impl LoadedFiles {
             let own = Arc::new(files::read_key_pair(&files.peer.0, &files.peer.1)?);
             if Holder::of(&own.cert[0]).and_then(|holder| holder.node(cluster)) != Some(node) {
                 let reason = format!(
-                    "other brokers would not accept it as broker {node}: it needs the alternative name \
-                     URI:{uri}. Reissue it with: openssl x509 -req -in node.csr -CA ca.pem -CAkey ca.key \
-                     -days 365 -extfile <(echo subjectAltName=DNS:HOST,URI:{uri}) -out node.pem",
+                    "other brokers would not accept this certificate as broker {node}, because it lacks the \
+                     subject alternative name URI:{uri}. Reissue it with: openssl x509 -req -in node.csr -CA \
+                     ca.pem -CAkey ca.key -days 365 -extfile <(echo subjectAltName=DNS:HOST,URI:{uri}) -out \
+                     node.pem",
                     uri = node_uri(cluster, node)
                 );
                 return Err(FileError::new(&files.peer.0, reason));

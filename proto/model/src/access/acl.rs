@@ -94,11 +94,16 @@ impl Acl {
         [name, principal, host]: [&str; 3],
     ) -> Result<Self, String> {
         if matches!(resource_type, 6 | 7) || matches!(operation, 13 | 14) {
-            return Err("delegation tokens are not supported: there are no ACLs for DelegationToken and User resources, or \
-             for CreateTokens and DescribeTokens"
+            return Err("delegation tokens are not supported, so an ACL cannot use the resource types \
+                 DelegationToken and User, or the operations CreateTokens and DescribeTokens"
                 .into());
         }
-        let none = |what: &str, code: i32| format!("an ACL needs a specific {what}, but got code {code}");
+        let none = |what: &str, code: i32| {
+            format!(
+                "an ACL needs a specific {what}, but code {code} is unknown \
+             or is valid only in filters"
+            )
+        };
         let pattern = ResourcePattern {
             resource_type: ResourceType::from_code(resource_type)
                 .ok_or_else(|| none("resource type", resource_type))?,
