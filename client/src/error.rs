@@ -189,8 +189,8 @@ pub enum DeliveryError {
     },
     /// An attempt got no response, and a retry could duplicate the record.
     #[error(
-        "topic `{topic}` partition {partition}: whether the record was stored is unknown, and sending it again \
-         could store it twice. Cause: {last_failure}"
+        "the record was sent to topic `{topic}` partition {partition}, but whether the record was stored is \
+         unknown. Sending it again could store it twice. Cause: {last_failure}"
     )]
     OutcomeUnknown {
         topic: String,

@@ -246,9 +246,8 @@ impl GroupConsumer {
                 return Ok(None);
             }
             if let Err(error) = self.finish_rebalance().await {
-                tracing::warn!(group = self.group, %error, "partitions were released without committing their \
-                    offsets: their next owner reads the \
-                 uncommitted records again");
+                tracing::warn!(group = self.group, %error, "this consumer gave up partitions in a rebalance, but \
+                     failed to commit their offsets. Their next owner will read the uncommitted records again");
             }
             self.apply_update().await?;
             if self.rebalance.is_some() {
@@ -289,7 +288,8 @@ impl GroupConsumer {
     }
 
     fn start_over(&mut self, topic: &str, partition: PartitionIndex) {
-        tracing::warn!(group = self.group, topic, %partition, "the topic was recreated: reading from its start");
+        tracing::warn!(group = self.group, topic, %partition, "the topic was deleted and recreated, so this \
+             consumer reads the partition again from its start");
         let replaced = TopicPartition::new(topic, partition);
         self.forget(&BTreeSet::from([replaced.clone()]));
         self.committing = None;

@@ -153,8 +153,8 @@ fn check_wildcard(Acl { pattern, .. }: &Acl) -> anyhow::Result<()> {
     let is_wildcard = pattern.name == "*" && pattern.pattern_type == PatternType::Literal;
     ensure!(
         is_wildcard || !pattern.name.contains('*'),
-        "`{}` would be matched literally, because * is a wildcard only on its own: use * alone, or a prefix \
-         without * and --prefixed",
+        "`{}` would be matched literally, because * is a wildcard only on its own. To match all names, use * \
+         alone. To match a prefix, leave out the * and add --prefixed",
         pattern.name
     );
     Ok(())

@@ -255,8 +255,9 @@ async fn trust_clock(common: &GlobalOptions, node: NodeId) -> anyhow::Result<Exi
             print_json(&json!({ "node": node.get(), "told": true, "wall_time_ms": says.0 }))?
         }
         OutputFormat::Text => print(&format!(
-            "broker {node} now trusts its clock, which reads {}, so time-based retention resumes. Retention \
-             pauses again if that clock differs from the other brokers' clocks: see `raftline cluster health`\n",
+            "broker {node} now trusts its clock, which reads {}. Time-based retention resumes on that broker. \
+             Retention pauses again if that clock differs from the other brokers' clocks: see `raftline cluster \
+             health`\n",
             time::format_time(says.0)
         ))?,
     }

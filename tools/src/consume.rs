@@ -219,8 +219,9 @@ impl Printer {
             if let (Some(decoder), Some(bytes)) = (decoder, bytes) {
                 let misfit = || {
                     format!(
-                        "--{name}-decoder cannot decode the {name} at offset {offset} of {topic}/{partition} (the \
-                         decoder `hex` accepts any bytes)"
+                        "--{name}-decoder cannot decode the {name} at offset {offset} of {topic}/{partition}, \
+                         because its length is wrong for that decoder. To see the raw bytes, use --{name}-decoder \
+                         hex"
                     )
                 };
                 *bytes = decoder.decode(bytes).with_context(misfit)?.into();

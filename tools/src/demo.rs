@@ -218,7 +218,7 @@ impl Scenario<'_> {
             found.and_then(|info| info.leader_node)
         };
         let Some(node) = leader_of(busiest) else {
-            bail!("partition {busiest} has no leader before anything was killed")
+            bail!("partition {busiest} has no leader, although the demo has not killed a broker yet")
         };
         let led = (0..PARTITIONS).map(PartitionIndex).filter(|partition| leader_of(*partition) == Some(node));
         let led: BTreeSet<PartitionIndex> = led.collect();

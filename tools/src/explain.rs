@@ -121,7 +121,7 @@ fn unhealthy(sight: &ClusterSnapshot) -> Explanation {
         (
             "broker-down",
             format!(
-                "The cluster is not healthy because {who} {verb} down: every partition has a leader, but \
+                "The cluster is not healthy because {who} {verb} down. Every partition has a leader, but \
                  {lacking} of {} partitions lack a replica",
                 all.len()
             ),

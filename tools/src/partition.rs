@@ -314,9 +314,9 @@ async fn transfer(common: &GlobalOptions, admin: &Admin, args: &TransferArgs) ->
                     let preferred = preferred.filter(|preferred| Some(*preferred) != now);
                     let hint = preferred.map_or_else(String::new, |preferred| {
                         format!(
-                            ". The preferred leader is broker {preferred}, which may take over again; to \
-                             prevent that, list the new leader first in `raftline partition move \
-                             {topic}/{partition} --replicas`"
+                            ". The preferred leader is broker {preferred}, which may take over again. To prevent \
+                             that, list the new leader first in `raftline partition move {topic}/{partition} \
+                             --replicas`"
                         )
                     });
                     print(&format!("{topic}/{partition} is led by broker {to} now{hint}\n"))?;

@@ -74,7 +74,8 @@ impl PasswordArgs {
             (None, Some(_), Some(operator)) if is_flag => {
                 note(&format!(
                     "note: --password-file is the password for logging in as {operator}, so it does not set the \
-                     new password. A password for {} is generated, unless you add --new-password-file",
+                     new password. A password for {} is generated instead. To choose that password yourself, add \
+                     --new-password-file",
                     self.name
                 ));
                 return Ok(None);

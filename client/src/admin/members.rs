@@ -102,9 +102,11 @@ impl Admin {
     /// [`ErrorCode::InvalidRequest`] if the number is invalid.
     pub async fn count_voters(&self, wanted: u32) -> Result<(), AdminError> {
         let request = api::CountVotersRequest { wanted };
-        self.request("change the number of metadata voters", Recipient::Controller, |mut stub| async move {
-            stub.count_voters(request).await
-        })
+        self.request(
+            "set the number of brokers that vote on metadata changes",
+            Recipient::Controller,
+            |mut stub| async move { stub.count_voters(request).await },
+        )
         .await?;
         Ok(())
     }
@@ -127,11 +129,9 @@ impl Admin {
     /// [`ErrorCode::InvalidRequest`] if there is no such broker.
     pub async fn set_cordoned(&self, node: NodeId, cordoned: bool) -> Result<(), AdminError> {
         let request = api::CordonBrokerRequest { node: node.0, cordoned };
-        self.request(
-            "change whether a broker gets new replicas",
-            Recipient::Controller,
-            |mut stub| async move { stub.cordon_broker(request).await },
-        )
+        self.request("cordon or uncordon a broker", Recipient::Controller, |mut stub| async move {
+            stub.cordon_broker(request).await
+        })
         .await
         .map(drop)
     }

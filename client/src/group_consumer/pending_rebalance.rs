@@ -53,10 +53,10 @@ impl PendingRebalance {
             }
         };
         if timeout_at(self.deadline, done).await.is_err() {
-            tracing::warn!(kind = ?self.kind, "the application did not finish its `on_rebalance` hook, or \
-                did not finish processing the records that it had received, within `revoke_timeout`. The \
-                rebalance continues without waiting, so those records may be delivered again. Process them \
-                faster, or raise `revoke_timeout` and `rebalance_timeout`");
+            tracing::warn!(kind = ?self.kind, "`revoke_timeout` expired during a rebalance, while the application \
+                 was still processing records or running its `on_rebalance` hook. The rebalance continues without \
+                 waiting, so those records may be delivered again. Process them faster, or raise `revoke_timeout` \
+                 and `rebalance_timeout`");
             self.hook.abort_all();
         }
     }

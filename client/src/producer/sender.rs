@@ -514,7 +514,7 @@ impl Sender {
         if let (Some(leader), Some((id, _))) =
             (leader.filter(|leader| *leader != node), entry.lane.unanswered_since())
         {
-            let reason = format!("broker {node} did not answer, and broker {leader} leads now");
+            let reason = format!("broker {node} did not answer, and broker {leader} is now the leader");
             entry.lane.stream_lost(id, &reason);
             entry.stall_check_at = None;
             self.in_flight.remove_lane(index);

@@ -15,7 +15,7 @@ use tokio::sync::Semaphore;
 
 /// A future that resolves when a record is acknowledged or has failed. Dropping it does not cancel the delivery.
 #[derive(Debug)]
-#[must_use = "a ticket is the only way to learn whether the record was stored"]
+#[must_use = "await this `Ticket`: it is the only way to learn whether the record was stored"]
 pub struct Ticket {
     settlement: Arc<Settlement>,
     /// The record's index in its batch.

@@ -32,9 +32,10 @@ impl Sequence {
             let size = i64::from(self.block_size);
             let last = self.table.increment(&self.key, size).await?;
             if last < size {
-                return Err(self
-                    .table
-                    .invalid_counter(&self.key, "the counter of an id sequence is negative"));
+                return Err(self.table.invalid_counter(
+                    &self.key,
+                    "its value is negative, so it cannot be used to generate ids",
+                ));
             }
             self.reserved = Some((last - size + 1).unsigned_abs()..=last.unsigned_abs());
         }
@@ -74,7 +75,8 @@ impl Table {
                 return Ok(sum);
             }
             let Some(left) = time_left(deadline) else {
-                let last_failure = "another client changed the key first".to_owned();
+                let last_failure =
+                    "another client changed the key between this client's read and its write".to_owned();
                 return Err(TableError::TimedOut {
                     table: self.name.to_string(),
                     action,

@@ -39,8 +39,8 @@ pub enum TableError {
     LeaseEnded { table: String },
     /// A holder or waiter lost its place in a lock or election, because its lease ended or its key was deleted.
     #[error(
-        "lost the claim to `{name}` in table `{table}`, because its lease ended or its key was deleted: try again, \
-         with a longer time to live if this process or the cluster was stalled"
+        "this client lost its place in the lock or election `{name}` in table `{table}`, because its lease ended \
+         or its key was deleted. Try again. If this process or the cluster was stalled, use a longer time to live"
     )]
     LockLost {
         table: String,

@@ -178,7 +178,7 @@ impl Operation {
 /// The result of an executed transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-#[must_use = "the conditions may not have held: check `succeeded`"]
+#[must_use = "the transaction's conditions may have been false: check `succeeded`"]
 pub struct TxnOutcome {
     /// True if all conditions held, so that the operations of [`Txn::then`] ran.
     pub succeeded: bool,

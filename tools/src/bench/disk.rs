@@ -63,7 +63,8 @@ impl DiskRate {
     /// Formats the result as one line of text.
     pub fn line(&self) -> String {
         format!(
-            "disk baseline: {} sequential 4 KiB writes with fsync per second; p50 {:.2} ms, p99 {:.2} ms\n",
+            "disk baseline: {} writes per second (sequential, 4 KiB, each with an fsync); latency p50 {:.2} ms, \
+             p99 {:.2} ms\n",
             count(super::report::rounded(self.syncs_per_second)),
             self.sync_us_p50 as f64 / 1000.0,
             self.sync_us_p99 as f64 / 1000.0,

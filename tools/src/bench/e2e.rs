@@ -30,8 +30,8 @@ const MARK_BYTES: usize = 16;
 pub async fn run(common: &GlobalOptions, args: LoadArgs) -> anyhow::Result<()> {
     if args.size < MARK_BYTES {
         bail!(
-            "--size has to be at least {MARK_BYTES} for e2e: each value starts with that many bytes of run id and \
-         send time"
+            "--size has to be at least {MARK_BYTES} for `bench e2e`, which needs that many bytes in each record \
+             for a run id and the send time"
         );
     }
     let rate = Some(args.rate.unwrap_or(RATE_DEFAULT));

@@ -195,8 +195,8 @@ fn to_text(measured: &BenchResult) -> String {
     if measured.unsent > 0 {
         let unsent = count(measured.unsent);
         text += &format!(
-            "records scheduled but never sent: {unsent}; their waiting time is not counted, so the true latencies \
-             are higher\n"
+            "records scheduled but never sent: {unsent}. The load generator fell behind and the run ended first. \
+             Their waiting time is not fully counted, so the true latencies are higher\n"
         );
     }
     if let Some(costs) = &measured.costs {

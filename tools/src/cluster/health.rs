@@ -48,9 +48,9 @@ impl Health {
         }
         if sight.metadata.coordinator_node.is_none() {
             problems.push(
-                "the metadata group has no leader, so topics and settings cannot be changed: start a majority of \
-                 the brokers that vote in it, and check that no storage error has taken their copy of the metadata \
-                 offline"
+                "the metadata group has no leader, so topics and settings cannot be changed. Start a majority of \
+                 the brokers that vote on metadata changes. If they are already running, check whether a storage \
+                 error has taken their copy of the metadata offline"
                     .into(),
             );
         }
@@ -122,8 +122,8 @@ fn pending_voters(sight: &ClusterSnapshot) -> Option<String> {
     wanted.iter().any(|node| !now.contains(node)).then(|| {
         let (now, wanted) = (output::nodes(&now), output::nodes(&wanted));
         format!(
-            "the metadata group's voters are changing from {now} to {wanted}: a majority of the old voters and a \
-             majority of the new voters must stay up until the change completes"
+            "the metadata group's voters are changing from brokers {now} to brokers {wanted}. Until the change \
+             completes, keep a majority of the old voters and a majority of the new voters running"
         )
     })
 }
@@ -134,9 +134,9 @@ fn few_voters(sight: &ClusterSnapshot) -> Option<String> {
     let (wanted, brokers) = (sight.voters_wanted(), sight.metadata.brokers.len());
     (matches!(wanted.len(), 1 | 2) && brokers >= 3).then(|| {
         format!(
-            "of {brokers} brokers, only broker {} can vote in the metadata group, so the metadata cannot \
-             change while a voter is down. Uncordon brokers (`raftline cluster uncordon NODE`) or raise the \
-             voter count (`raftline cluster voters 3`)",
+            "the cluster has {brokers} brokers, but only broker {} can vote on metadata changes. If a voter goes \
+             down, topics and settings cannot be changed. Uncordon brokers (`raftline cluster uncordon NODE`) or \
+             raise the voter count (`raftline cluster voters 3`)",
             output::nodes(&wanted)
         )
     })
@@ -160,9 +160,8 @@ fn of_node(status: &NodeStatus) -> Vec<String> {
     if free < reserve {
         let reserve = output::bytes(reserve);
         problems.push(format!(
-            "{}, less than its reserve of {reserve}: it rejects produce requests, and it also stops replicating \
-             if less than half the reserve is free. Delete topics, lower their retention.bytes, or free disk \
-             space",
+            "{}, less than its reserve of {reserve}, so it rejects produce requests. Below half the reserve, it \
+             also stops replicating. Delete topics, lower their retention.bytes, or free disk space",
             left()
         ));
     } else if free < reserve + reserve / 2 {
@@ -173,21 +172,21 @@ fn of_node(status: &NodeStatus) -> Vec<String> {
     let (files_free, files_max) = (status.files_free, status.files_max);
     if files_free < FREE_INODES_MIN && files_free * 10 < files_max {
         problems.push(format!(
-            "broker {node}: its disk has only {files_free} of {files_max} inodes free: delete topics or \
-             other files on that disk"
+            "broker {node}: its disk has only {files_free} of {files_max} inodes free. Delete topics or other \
+             files on that disk"
         ));
     }
     let condition = status.condition.clone().unwrap_or_default();
     if !condition.stuck_shards.is_empty() {
         let what = match condition.stuck_shards.as_slice() {
             [shard] => format!(
-                "shard {shard} is stalled: the shard (a thread that serves partitions) or its disk hangs, so its \
-                 partitions make no progress on this broker"
+                "shard {shard} is stalled, so its partitions make no progress on this broker. A shard is a thread \
+                 that serves partitions. Either that thread or the disk hangs"
             ),
             shards => {
                 format!(
-                    "shards {} are stalled: these shards (threads that serve partitions) or their disk hang, so \
-                     their partitions make no progress on this broker",
+                    "shards {} are stalled, so their partitions make no progress on this broker. A shard is a \
+                     thread that serves partitions. Either those threads or the disk hang",
                     output::nodes(shards)
                 )
             }
@@ -207,8 +206,8 @@ fn of_node(status: &NodeStatus) -> Vec<String> {
     let (open, max) = (status.descriptors_open, status.descriptors_max);
     if status.descriptors_short {
         problems.push(format!(
-            "broker {node}: partitions had to wait for a free file descriptor in the last minute (limit \
-             {max}): raise the limit (ulimit -n) and restart the broker"
+            "broker {node}: partitions had to wait for a free file descriptor in the last minute (limit {max}). \
+             Raise the limit (ulimit -n) and restart the broker"
         ));
     } else if open * 10 > max * 9 {
         problems.push(format!(
@@ -217,9 +216,9 @@ fn of_node(status: &NodeStatus) -> Vec<String> {
     }
     if status.connections_refused {
         problems.push(format!(
-            "broker {node} rejected connections in the last minute because it reached its connection limit: \
-             close idle clients, or raise its file descriptor limit (ulimit -n; values above 16384 allow no \
-             more connections) and restart it"
+            "broker {node} rejected connections in the last minute because it reached its connection limit. Close \
+             idle clients. If the broker's file descriptor limit (ulimit -n) is below 16384, you can also raise \
+             that limit and restart the broker"
         ));
     }
     if status.alarm_count > 0 {
@@ -248,7 +247,7 @@ fn of_node(status: &NodeStatus) -> Vec<String> {
 fn slow_sync(status: &NodeStatus) -> Option<String> {
     let seconds = (status.slow_sync_ms > 0).then_some(status.slow_sync_ms / 1000)?;
     Some(format!(
-        "its disk is slow, an fsync in the last minute took {seconds} s: check the disk for other load or a \
+        "its disk is slow. An fsync in the last minute took {seconds} s. Check the disk for other load or a \
          hardware fault"
     ))
 }
@@ -291,8 +290,8 @@ fn joining(status: &NodeStatus) -> Option<String> {
         status.replicas.iter().filter(|it| it.role == "joining").map(group_name).collect();
     (!places.is_empty()).then(|| {
         format!(
-            "broker {} cannot vote in {} until it has caught up with a leader, so it does not count toward \
-             a majority there yet",
+            "broker {} cannot vote in leader elections for {} until it has caught up with a leader. Until then, \
+             it does not count toward a majority of the replicas",
             status.node,
             abbreviate(&places)
         )
@@ -316,7 +315,8 @@ fn leaderless(sight: &ClusterSnapshot) -> Vec<String> {
     }
     let line = |((replicas, has_witness), places): ((Vec<u32>, bool), Vec<String>)| {
         let witness = if has_witness {
-            ", including the last in-sync replica that stores records (the witness stores none)"
+            ". That majority must include the last in-sync replica that stores records, because a witness replica \
+             only votes"
         } else {
             ""
         };
@@ -348,8 +348,9 @@ fn out_of_sync(sight: &ClusterSnapshot) -> Vec<String> {
             format!("broker {node} is not in sync in {places}{}", backlog_suffix(backlogs.of_node(node)))
         }
         (false, places) => format!(
-            "a replica of {places} was lost with broker {node}: start broker {node} with an empty data \
-             directory and --join, or move its replicas to other brokers (raftline cluster drain {node})"
+            "a replica of {places} was lost with broker {node}. To rebuild it, start broker {node} with an empty \
+             data directory and --join. If that broker will not return, move its replicas to other brokers \
+             (raftline cluster drain {node})"
         ),
     };
     lacking.into_iter().map(line).chain(last_copies(sight)).collect()
@@ -365,8 +366,8 @@ fn last_copies(sight: &ClusterSnapshot) -> Option<String> {
         partitions(sight).filter(|(_, it)| is_at_risk(it)).map(|(place, _)| place).collect();
     (!places.is_empty()).then(|| {
         format!(
-            "only one broker stores the new records of {}, because the other in-sync replica is a witness, which \
-             votes but stores no records: one more failure loses data",
+            "only one broker stores the new records of {}, so one more failure loses data. The other in-sync \
+             replica is a witness, which votes but stores no records",
             abbreviate(&places)
         )
     })
@@ -412,7 +413,10 @@ fn behind(sight: &ClusterSnapshot) -> Vec<String> {
             let committed = committed.get(&replica.group).copied().unwrap_or(0);
             let lag = committed.saturating_sub(replica.last_index);
             if lag > LAG_ENTRIES {
-                problems.push(format!("broker {node} is {lag} entries behind in {}", group_name(replica)));
+                problems.push(format!(
+                    "broker {node} is {lag} log entries behind the leader of {}",
+                    group_name(replica)
+                ));
             }
         }
     }

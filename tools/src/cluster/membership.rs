@@ -58,8 +58,8 @@ pub async fn remove(common: &GlobalOptions, node: u32) -> anyhow::Result<()> {
     let moved = drain(&admin, &metadata, node).await?;
     admin.remove_broker(broker, Removal::Drained).await?;
     let said = format!(
-        "Removed broker {node} from the cluster. Its process exits, and its data directory can be deleted \
-         (partitions moved: {moved})"
+        "Removed broker {node} from the cluster (partitions moved: {moved}). Its process exits by itself. You can \
+         then delete its data directory"
     );
     print_outcome(common, &json!({ "node": node, "removed": true, "moved": moved }), &said)
 }
@@ -99,13 +99,14 @@ pub async fn replace(
     let rest = match alone.len() {
         0 => String::new(),
         count => format!(
-            ". Partitions that had no other copy: {count}; `raftline partition recover --all` recreates them empty"
+            ". Partitions whose only copy was lost with that broker: {count}. To recreate them without records, \
+             run `raftline partition recover --all`"
         ),
     };
     if no_wait {
         let said = format!(
-            "Abandoned the data directory of broker {node}. To rebuild its replicas, start broker {node} \
-             with an empty data directory, {JOIN}{rest}"
+            "Abandoned the data directory of broker {node}. To rebuild its replicas, start broker {node} with an \
+             empty data directory. {JOIN}{rest}"
         );
         return print_outcome(common, &json!({ "node": node, "done": false }), &said);
     }
@@ -121,7 +122,7 @@ pub async fn replace(
             asked = true;
             let _ = writeln!(
                 io::stderr(),
-                "waiting for broker {node}: start it with an empty data directory, {JOIN}"
+                "waiting for broker {node}: start it with an empty data directory. {JOIN}"
             );
         } else if is_up && said.elapsed() >= PROGRESS_INTERVAL {
             said = Instant::now();
@@ -188,7 +189,7 @@ pub(super) fn print_outcome(common: &GlobalOptions, document: &Value, text: &str
 
 /// The part of a message that tells the operator how to start a replacement broker. It insists on `--join`, because a
 /// broker without that flag starts a new cluster if it reaches no known peer.
-const JOIN: &str = "with --join HOST:PORT of a running broker and no --peer";
+const JOIN: &str = "Pass --join HOST:PORT with the address of a running broker, and omit --peer";
 
 /// The interval for polling the replicas that are being copied.
 const POLL: Duration = Duration::from_millis(200);

@@ -101,8 +101,8 @@ async fn until_empty(admin: &Admin, node: u32) -> anyhow::Result<()> {
             let mut partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
             ensure!(
                 !partitions.any(|found| found.replicas.contains(&node)),
-                "broker {node} received new replicas in the meantime: run `raftline cluster cordon {node}`, \
-                 then retry"
+                "broker {node} received new replicas while it was being drained. To prevent that, run `raftline \
+                 cluster cordon {node}`, then retry"
             );
             return Ok(());
         };
@@ -122,9 +122,9 @@ fn checked_drain_plan(metadata: &ClusterMetadata, node: u32) -> anyhow::Result<V
     let stuck = without_majority(metadata, node);
     ensure!(
         stuck.is_empty(),
-        "nothing was moved: {} lacks a reachable majority, or a reachable replica with all records. Start \
-         the missing brokers. If broker {node}'s disk is lost, see `raftline cluster replace {node}` and \
-         `raftline partition recover`",
+        "nothing was moved: {} cannot be moved while so few replicas are reachable. A move needs a majority of \
+         the replicas, including one that has all records. Start the missing brokers. If broker {node}'s disk is \
+         lost, see `raftline cluster replace {node}` and `raftline partition recover`",
         abbreviate(&stuck)
     );
     Layout::of(metadata).plan_drain(node).map_err(|stuck| {
@@ -180,7 +180,7 @@ pub async fn replicate(
     }
     let mut moves = Layout::of(&metadata).plan_replication(topic, count as usize).map_err(|most| {
         anyhow::anyhow!(
-            "a replication factor of {count} needs as many reachable brokers, but there are only {most}"
+            "a replication factor of {count} needs {count} reachable brokers, but there are only {most}"
         )
     })?;
     // The layout counts an unfinished move as done. A repeated command has to wait for it.
@@ -245,7 +245,7 @@ async fn perform_moves(
             let asked = admin.move_with(topic, PartitionIndex(*partition), &replicas, options).await;
             asked.map_err(|error| {
                 anyhow::anyhow!(
-                    "stopped at {topic}/{partition}: {error}\n{done} of {} partitions are moved and {} are in \
+                    "failed to move {topic}/{partition}: {error}\n{done} of {} partitions are moved and {} are in \
                      progress. Once the cause is fixed, run the command again to move the rest",
                     moves.len(),
                     under_way.len()

@@ -52,9 +52,9 @@ impl<'s> Survivors<'s> {
     fn choose(&self, to: Option<u32>, what: &str) -> anyhow::Result<(u32, &'s ReplicaStatus)> {
         let (most, best) = *self.0.last().with_context(|| {
             format!(
-                "no usable copy of {what} is reachable: start a broker that has one. If all copies are damaged, \
-                 restore the damaged file, or salvage the intact data into a new cluster (`raftline cluster \
-                 restore`)"
+                "no usable copy of {what} is reachable. If a broker with a copy is down, start that broker. If \
+                 all copies are damaged, `raftline cluster restore` can salvage the intact data into a new \
+                 cluster"
             )
         })?;
         let node = to.unwrap_or(most);
@@ -64,8 +64,8 @@ impl<'s> Survivors<'s> {
         let chosen = self.0.iter().find(|(on, replica)| *on == node && is_as_good(replica));
         chosen.copied().with_context(|| {
             format!(
-                "broker {node} has no usable copy of {what} that is as complete as the copy on broker \
-                 {most}: use --to {most}"
+                "broker {most} has the most complete copy of {what}. The copy on broker {node} is missing, \
+                 unusable or less complete, so use --to {most}"
             )
         })
     }
@@ -148,15 +148,15 @@ impl<'s> Loss<'s> {
         let closed = match self.closed.as_slice() {
             [] => String::new(),
             nodes => format!(
-                ". THE OFFLINE COPY ON BROKER {} MAY HOLD MORE RECORDS: `raftline cluster health` says why \
-                 that replica was taken offline",
+                ". THE OFFLINE COPY ON BROKER {} MAY HOLD MORE RECORDS. `raftline cluster health` says why that \
+                 replica was taken offline",
                 output::nodes(nodes)
             ),
         };
         match &self.survivor {
             Ok((node, ReplicaStatus { start_offset, end_offset, .. })) => format!(
-                "{place}: broker {node} has the offsets from {start_offset} up to {end_offset}; \
-                 acknowledged records from {} on may be lost{closed}\n",
+                "{place}: broker {node} has the offsets from {start_offset} up to {end_offset}, and its copy is \
+                 kept. Acknowledged records from offset {} on may be lost{closed}\n",
                 self.unsure_from().unwrap_or_default()
             ),
             Err(why) => match self.recreate_on {
@@ -166,7 +166,7 @@ impl<'s> Loss<'s> {
                     output::nodes(&self.partition.replicas)
                 ),
                 None if self.has_copy => format!("{place}: {why}{closed}\n"),
-                None => format!("{place}: ALL its records may be lost: {why}{closed}\n"),
+                None => format!("{place}: ALL its records may be lost, because {why}{closed}\n"),
             },
         }
     }
@@ -245,9 +245,9 @@ pub async fn partitions(
              without records"
         }
         (true, true) => {
-            "No reachable broker can recreate the partition: the broker must have none of the partition's files, \
-             and must never have been its witness (a voting-only replica). Choose such a broker with --to, add a \
-             new broker, or delete the topic"
+            "No reachable broker can recreate the partition. That needs a broker that has none of the partition's \
+             files and was never its witness (a voting-only replica). Choose such a broker with --to, add a new \
+             broker, or delete the topic"
         }
     };
     ensure!(!orders.is_empty(), "{}", format!("{plan}{without_copy}").trim_end());
@@ -263,7 +263,8 @@ pub async fn partitions(
     while Loss::all(&fresh_snapshot(common).await?, scope).len() > losses.len() - orders.len() {
         ensure!(
             Instant::now() < until,
-            "the recovery is committed but has not finished: see `raftline cluster health`"
+            "the cluster accepted the recovery, but some partitions still have no leader: see `raftline cluster \
+             health`"
         );
         tokio::time::sleep(POLL).await;
     }
@@ -302,7 +303,8 @@ async fn submit_recoveries(
             // Look several times: a replica abandoned by an unfinished recovery leads briefly after each election.
             ensure!(
                 looks < RECHECKS_MAX,
-                "{so_far}: the replicas of {topic}/{partition} have changed meanwhile. Run the command again"
+                "the replicas of {topic}/{partition} have changed since you confirmed, so the recovery stopped. \
+                 So far, {so_far}. Run the command again"
             );
             tokio::time::sleep(POLL * looks).await;
             current =
@@ -336,7 +338,8 @@ pub async fn metadata(common: &GlobalOptions, args: RecoverArgs) -> anyhow::Resu
     let (node, replica) = survivors.choose(args.to.filter(|_| !survivors.has_leader()), "the metadata")?;
     if lost.is_empty() || survivors.has_leader() {
         bail!(
-            "nothing to recover: a majority is reachable. For a lost broker, run `raftline cluster replace NODE`"
+            "nothing to recover: the metadata needs recovery only if most of its voters are lost, but a majority \
+             is reachable. For a lost broker, run `raftline cluster replace NODE`"
         );
     }
     let (nodes, losses): (Vec<u32>, _) =

@@ -28,8 +28,8 @@ pub(super) fn run(common: &GlobalOptions, args: &RestoreArgs) -> anyhow::Result<
     let mut lines: Vec<String> = restore.partitions.iter().map(line).collect();
     if restore.is_metadata_truncated {
         lines.push(
-            "THE METADATA IS TRUNCATED because every copy is damaged: later topics, configs, \
-                schemas, users and ACLs are missing"
+            "THE METADATA IS TRUNCATED because every copy is damaged. Changes to topics, configs, schemas, users \
+             and ACLs that were recorded after the damaged point are missing"
                 .to_owned(),
         );
     }
@@ -38,8 +38,8 @@ pub(super) fn run(common: &GlobalOptions, args: &RestoreArgs) -> anyhow::Result<
     }
     if restore.nodes.len() < 3 {
         lines.push(
-            "After more brokers have joined, add replicas with `raftline topic alter TOPIC \
-            --replication 3`, also for __consumer_offsets"
+            "After more brokers have joined, add replicas with `raftline topic alter TOPIC --replication 3`. Do \
+             this for each topic, including __consumer_offsets"
                 .to_owned(),
         );
     }
@@ -84,12 +84,14 @@ pub(super) fn run(common: &GlobalOptions, args: &RestoreArgs) -> anyhow::Result<
 fn line(RestoredPartition { name, record, source }: &RestoredPartition) -> String {
     let Some(BestLog { node, offsets, is_truncated: is_cut, corrupt_copies: passed_over, .. }) = source
     else {
-        return format!("{name}: EMPTY, because no directory has a readable log for it");
+        return format!(
+            "{name}: EMPTY, because none of the given directories has a readable log for this partition"
+        );
     };
     let cut =
         if *is_cut { "; TRUNCATED, because the copy is damaged or was taken during a write" } else { "" };
     format!(
-        "{name}: the offsets from {} up to {}, from broker {node}; replicas: {}{cut}{}",
+        "{name}: the offsets from {} up to {} are restored from the copy of broker {node}; replicas: {}{cut}{}",
         offsets.start,
         offsets.end,
         record.replicas.len(),
@@ -98,7 +100,9 @@ fn line(RestoredPartition { name, record, source }: &RestoredPartition) -> Strin
 }
 
 fn damaged(nodes: &[NodeId]) -> String {
-    let remark = |node| format!("; THE COPY OF BROKER {node} IS DAMAGED, and may have held more");
+    let remark = |node| {
+        format!("; THE COPY OF BROKER {node} IS DAMAGED, and may have held more data than was restored")
+    };
     nodes.iter().map(remark).collect()
 }
 

@@ -99,7 +99,7 @@ pub(super) fn show(sight: &ClusterSnapshot, output: OutputFormat) -> anyhow::Res
              roll back"
         ),
         (None, None) => "the level cannot be raised, because not all brokers answer".to_owned(),
-        (None, Some(_)) => "no higher level is supported by all brokers".to_owned(),
+        (None, Some(_)) => "this is the highest level that all brokers support".to_owned(),
     };
     let rows = sight.nodes.iter().map(|(node, status)| match status {
         Ok(status) => vec![node.to_string(), status.version.clone(), max_level(status).to_string()],

@@ -103,8 +103,8 @@ pub(super) async fn run(
     ended.map_err(|error| with_hint(error, group))?;
     Ok(closed.map_err(|_| {
         anyhow!(
-            "records read since the previous commit may be read again, because the group's coordinator did not \
-             answer the last commit within --timeout {} s",
+            "the group's coordinator did not answer the final offset commit within --timeout {} s. Records read \
+             since the previous commit may be read again",
             common.timeout
         )
     })??)

@@ -82,7 +82,8 @@ impl EndOffsets {
         }
         if missing.is_empty() && matches!(args.from, StartAt::Timestamp(_)) && args.until.is_none() {
             // A closed stderr does not change the result.
-            let _ = writeln!(io::stderr(), "{}: no record at or after that time", args.topics);
+            let _ =
+                writeln!(io::stderr(), "{}: there is no record at or after that time (--from)", args.topics);
         }
         Ok(Some(Self { missing }))
     }

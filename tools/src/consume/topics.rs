@@ -42,7 +42,8 @@ impl TopicsArgs {
         let found = self.lookup(admin).await?;
         ensure!(
             !found.topic_ids.is_empty(),
-            "no topic name fully matches `{self}` (`__…` topics are excluded): see `raftline topic list`"
+            "no topic name fully matches `{self}`. Internal topics, whose names start with `__`, are excluded. \
+             See `raftline topic list`"
         );
         Ok(found)
     }

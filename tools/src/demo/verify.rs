@@ -94,33 +94,41 @@ pub fn compare(history: &PartitionHistory, found: &[ReadBack], lines: &[Bytes], 
             findings.altered += 1;
             findings.example(|| {
                 format!(
-                    "offsets are not contiguous: offset {offset} was read where offset \
-                    {position} was expected"
+                    "a record's offset was altered: offset {offset} was read where offset {position} was expected"
                 )
             });
         }
         let Some((line, place)) = record.line.and_then(|line| Some((line, *places.get(&line)?))) else {
             findings.unexpected += 1;
-            findings
-                .example(|| format!("offset {offset} holds a record that was never sent to its partition"));
+            findings.example(|| {
+                format!("the record at offset {offset} is unexpected: it was never sent to that partition")
+            });
             continue;
         };
         if !seen.insert(line) {
             findings.duplicated += 1;
-            findings.example(|| format!("line {line} is there twice, the second time at offset {offset}"));
+            findings.example(|| {
+                format!("line {line} is doubled: it was read back a second time at offset {offset}")
+            });
             continue;
         }
         if furthest.is_some_and(|furthest| place < furthest) {
             findings.reordered += 1;
-            findings
-                .example(|| format!("line {line} is at offset {offset}, after lines that were sent later"));
+            findings.example(|| {
+                format!(
+                    "line {line} is out of order: it is at offset {offset}, after lines that were sent later"
+                )
+            });
         }
         furthest = furthest.max(Some(place));
         match &history.sent[place].1 {
             LineResult::Stored(acknowledged) if *acknowledged != offset => {
                 findings.altered += 1;
                 findings.example(|| {
-                    format!("line {line} was acknowledged at offset {acknowledged}, and is at {offset}")
+                    format!(
+                        "the offset of line {line} was altered: the line was acknowledged at offset \
+                         {acknowledged}, but read back at offset {offset}"
+                    )
                 });
             }
             LineResult::Stored(_) => {}
@@ -129,16 +137,19 @@ pub fn compare(history: &PartitionHistory, found: &[ReadBack], lines: &[Bytes], 
                 findings.unexpected += 1;
                 findings.example(|| {
                     format!(
-                        "line {line} is at offset {offset}, although the producer had reported it as not \
-                         stored. The producer's error was: \"{why}\""
+                        "line {line} is unexpected: it was read back at offset {offset}, although the producer \
+                         had reported it as not stored. The producer's error was: \"{why}\""
                     )
                 });
             }
         }
         if record.value.as_ref() != Some(&lines[line]) {
             findings.altered += 1;
-            findings
-                .example(|| format!("line {line} at offset {offset} differs from the bytes that were sent"));
+            findings.example(|| {
+                format!(
+                    "line {line} was altered: the bytes at offset {offset} differ from the bytes that were sent"
+                )
+            });
         }
     }
     for (line, fate) in &history.sent {
@@ -146,7 +157,9 @@ pub fn compare(history: &PartitionHistory, found: &[ReadBack], lines: &[Bytes], 
             && !seen.contains(line)
         {
             findings.lost += 1;
-            findings.example(|| format!("line {line} was acknowledged at offset {offset}, and is not there"));
+            findings.example(|| {
+                format!("line {line} is lost: it was acknowledged at offset {offset}, but was not read back")
+            });
         }
     }
 }

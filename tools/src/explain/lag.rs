@@ -134,9 +134,12 @@ fn cause(
         "the lagging partitions receive {came:.0} records per second, and the group commits {read:.0} per second"
     );
     match behind.iter().find(|it| it.read == 0).map(|it| (&it.now.partition, &it.now.member_id)) {
-        _ if behind.is_empty() => {
-            ("none", "the group has committed all records that existed when the check began".to_owned())
-        }
+        _ if behind.is_empty() => (
+            "none",
+            "the group is keeping up. It has committed offsets for all records that existed when this \
+                 command started"
+                .to_owned(),
+        ),
         _ if after.members.is_empty() => {
             ("no-members", "the group has no members. Start its consumers".to_owned())
         }
@@ -164,7 +167,7 @@ fn cause(
         ),
         None if read > came => (
             "catching-up",
-            format!("the group catches up in about {:.0} s; {rates}", sum(|it| it.lag) / (read - came)),
+            format!("the group will catch up in about {:.0} s; {rates}", sum(|it| it.lag) / (read - came)),
         ),
         None => {
             let members = after.members.len();

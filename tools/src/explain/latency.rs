@@ -57,8 +57,8 @@ pub(super) async fn explain(
         ]
         .map(|(name, label)| milliseconds(it.mean(name, label)));
         format!(
-            "broker {node}, averages: commit {commit}, first fetch {fetched}, fsync {sync}, processing time \
-             {turn}, round trip to other brokers {trip}"
+            "broker {node}, averages: time until a batch is committed {commit}, time until it is first fetched \
+             {fetched}, fsync {sync}, processing time {turn}, round trip to other brokers {trip}"
         )
     });
     let slowest = seen
@@ -85,7 +85,8 @@ pub(super) async fn explain(
             (
                 cause,
                 format!(
-                    "A batch of {topic} takes {} in broker {leader}, the slowest of the topic's leaders: {why}",
+                    "A batch of {topic} takes {} to commit on broker {leader}, the slowest of the topic's \
+                     leaders: {why}",
                     milliseconds(took)
                 ),
             )
@@ -131,8 +132,8 @@ fn cause(
         (
             "quota",
             format!(
-                "quotas throttle that broker's clients (of any topic) for a total of {throttled:.1} s in every \
-                 second. See `raftline quota list`"
+                "quotas throttle that broker's clients. Summed over the clients of all topics, the delay is \
+                 {throttled:.1} s per second. See `raftline quota list`"
             ),
         )
     } else if busy > BUSY_SHARE_MIN {

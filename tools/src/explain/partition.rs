@@ -37,7 +37,7 @@ pub(super) fn explain(sight: &ClusterSnapshot, topic: &str, info: &PartitionInfo
         Some(leader) => (
             "none",
             format!(
-                "is healthy: broker {leader} leads it in term {}, and it is in sync on {}",
+                "is healthy: broker {leader} leads it (Raft term {}), and its replicas are in sync on {}",
                 info.term,
                 brokers(&info.in_sync)
             ),
@@ -124,7 +124,9 @@ impl PartitionView<'_> {
         let committed = self.replicas().map(|it| it.commit_index).max().unwrap_or(0);
         let is_in_sync = self.info.leader_node.is_some() && self.info.in_sync.contains(&node);
         let but = match &*own.role {
-            "voteless" | "joining" => "may not vote until it has caught up with a leader".to_owned(),
+            "voteless" | "joining" => {
+                "cannot vote in elections until it has caught up with a leader".to_owned()
+            }
             _ if !own.failure.is_empty() => {
                 return Some(format!("broker {node}'s replica is offline, {}", gist(&own.failure)));
             }

@@ -139,7 +139,9 @@ fn insert(offsets: &mut Offsets, fields: [&str; 3]) -> anyhow::Result<()> {
 /// `1,200`, whose meaning depends on the locale, and `1.2E+3`, which may have lost digits.
 fn number<T: std::str::FromStr>(column: &str, field: &str) -> anyhow::Result<T> {
     field.strip_suffix(".0").unwrap_or(field).parse().ok().with_context(|| {
-        format!("the {column} `{field}` is not a whole number from 0: write only digits, without separators")
+        format!(
+            "the {column} `{field}` is not a whole number of 0 or more: write only digits, without separators"
+        )
     })
 }
 

@@ -171,10 +171,14 @@ pub fn compare_all(dirs: &[PathBuf]) -> anyhow::Result<BTreeMap<GroupId, Compari
     if by_dir.len() > 1 && !by_dir.iter().flat_map(BTreeMap::keys).any(|group| held(group) > 1) {
         let what = dirs.iter().zip(&by_dir).map(|(dir, places)| {
             let groups: Vec<String> = places.keys().map(GroupId::to_string).collect();
-            format!("{} of group {}", dir.display(), groups.join(", "))
+            format!("{} holds Raft group {}", dir.display(), groups.join(", "))
         });
         let what: Vec<String> = what.collect();
-        bail!("cannot compare different logs ({}): specify copies of the same Raft group", what.join("; "));
+        bail!(
+            "cannot compare different logs ({}). Specify directories that hold replicas of the same partition \
+             (Raft group)",
+            what.join("; ")
+        );
     }
     let groups: BTreeSet<GroupId> = by_dir.iter().flat_map(|places| places.keys().copied()).collect();
     let mut comparisons = BTreeMap::new();
@@ -192,11 +196,11 @@ fn result(comparison: &Comparison) -> String {
         (Some(damage), _) => format!("DAMAGED: {damage}"),
         (None, Some(difference)) => format!("DIFFERENT: {difference}"),
         (None, None) if comparison.identical() => "identical".into(),
-        (None, None) if comparison.floor_known => "identical up to the shortest log".into(),
+        (None, None) if comparison.floor_known => "identical up to the end of the shortest copy".into(),
         (None, None) => {
             format!(
-                "identical up to the shortest log, but a copy may lack its last entries. This cannot be checked, \
-                 because {NO_STATE_FILE}"
+                "identical up to the end of the shortest copy. Whether a copy has lost entries at its end is \
+                 unknown, because {NO_STATE_FILE}"
             )
         }
     }

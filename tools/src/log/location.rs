@@ -77,8 +77,12 @@ fn of_broker(path: &Path, groups: &Path) -> anyhow::Result<Vec<LogLocation>> {
 }
 
 fn journals(data_dir: &Path) -> anyhow::Result<OfflineDisk> {
-    Overlay::of(ReadOnlyDisk, data_dir, Identity::incarnation_of(data_dir))
-        .with_context(|| format!("the journals in {} cannot be read", data_dir.display()))
+    Overlay::of(ReadOnlyDisk, data_dir, Identity::incarnation_of(data_dir)).with_context(|| {
+        format!(
+            "the journal files in {}, which hold the broker's latest writes, cannot be read",
+            data_dir.display()
+        )
+    })
 }
 
 /// The byte position up to which each log of a broker is known to be fsynced. The positions are read from the state
@@ -134,8 +138,13 @@ pub fn data_dir_damage(path: &Path) -> anyhow::Result<Option<(PathBuf, String)>>
     };
     let promised = Identity::shards_of(&data_dir)?;
     let checked = check_promised(&ReadOnlyDisk, &data_dir, &promised, CopyPolicy::Adopted);
-    let of_journal =
-        |file: &PathBuf| format!("{} is corrupt: logs may be missing their last entries", file.display());
+    let of_journal = |file: &PathBuf| {
+        format!(
+            "the journal file {} is corrupt. It holds the broker's latest writes, so \
+             partition logs may be missing their last entries",
+            file.display()
+        )
+    };
     let damaged = journals(&data_dir)?.damaged().first().map(of_journal);
     Ok(checked.err().map(|error| error.to_string()).or(damaged).map(|damage| (data_dir, damage)))
 }

@@ -39,12 +39,13 @@ impl LogCheck {
             (Some(damage), _, _) => format!("DAMAGED: {damage}"),
             (None, true, 0) => "ok".into(),
             (None, true, bytes) => format!(
-                "ok, but the next start truncates {bytes} bytes of a torn tail (an interrupted write)"
+                "ok, but an interrupted write left a torn tail of {bytes} bytes, which the broker truncates at \
+                 its next start"
             ),
             (None, false, 0) => {
                 format!(
-                    "ok as far as it goes, but whether entries are missing at the end is unknown, because \
-                     {NO_STATE_FILE}"
+                    "ok as far as it goes. The stored entries are intact, but whether entries are missing at the \
+                     end is unknown, because {NO_STATE_FILE}"
                 )
             }
             (None, false, bytes) => {
@@ -58,9 +59,9 @@ impl LogCheck {
 }
 
 /// The message that explains why a log's fsynced length is unknown, and what that means for the check.
-pub(super) const NO_STATE_FILE: &str = "the shard's state file, which records how much of each log was \
-    fsynced, was not found. For a full check, use the log inside its data directory, where `shard-N` is beside \
-    `groups`";
+pub(super) const NO_STATE_FILE: &str = "the broker's state file was not found. That file (in the directory \
+     `shard-N`) records how much of each log was fsynced. For a full check, run the command on the broker's \
+     complete data directory";
 
 /// Checks one log. Its entries must be intact and consecutive, and each batch must have a valid checksum, counts and
 /// records.
@@ -114,7 +115,7 @@ fn check_batch(header: &raftline_proto::entry::EntryHeader, payload: &bytes::Byt
     }
     if batch.leader_epoch != header.id.term.leader_epoch() {
         return Err(format!(
-            "the batch has leader epoch {}, but its log entry has term {}",
+            "the batch has leader epoch {}, but its log entry has Raft term {}. The two must be equal",
             batch.leader_epoch, header.id.term
         ));
     }

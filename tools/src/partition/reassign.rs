@@ -138,7 +138,8 @@ pub(super) async fn outcome(
     let last = info.change;
     anyhow::ensure!(
         (1..=last).contains(&id),
-        "{topic}/{partition} has no change {id}: its replicas were changed {last} times, and change ids start at 1"
+        "{topic}/{partition} has no change {id}. Its replica set was changed {last} times, and these changes are \
+         numbered from 1"
     );
     let outcome = match (id < last, has_arrived(&info)) {
         (true, _) => "superseded",

@@ -179,9 +179,9 @@ fn variant_name(schema: &Schema) -> String {
 
 /// Decodes Avro's JSON form of bytes: a string with one character per byte.
 fn bytes(value: &Value) -> anyhow::Result<Vec<u8>> {
-    let text = value
-        .as_str()
-        .ok_or_else(|| anyhow!("expected a string with one character per byte, found {value}"))?;
+    let text = value.as_str().ok_or_else(|| {
+        anyhow!("expected Avro bytes, written as a string with one character per byte, but found {value}")
+    })?;
     let byte = |one: char| u8::try_from(u32::from(one));
     text.chars().map(byte).collect::<Result<_, _>>().with_context(|| {
         "a character is outside the byte range (\\u0000 to \\u00ff): write one character per byte".to_owned()
@@ -200,7 +200,8 @@ fn unscaled(value: &Value, decimal: &DecimalSchema) -> anyhow::Result<Vec<u8>> {
     let digits = whole.trim_start_matches('-').trim_start_matches('0').len() + decimal.scale;
     if fraction.len() > decimal.scale || digits > decimal.precision {
         bail!(
-            "`{text}` does not fit {} digits, {} of them after the decimal point",
+            "`{text}` does not fit the schema's decimal type, which allows {} digits, {} of them after the \
+             decimal point",
             decimal.precision,
             decimal.scale
         );
@@ -232,7 +233,7 @@ pub(super) fn to_json(value: AvroValue, schema: &Schema, types: &Types<'_>) -> a
             let variant = union
                 .variants()
                 .get(usize::try_from(at)?)
-                .context("the value selects a type that the union does not have")?;
+                .context("the value refers to a branch that the schema's union does not have")?;
             to_json(*value, variant, types)?
         }
         (AvroValue::Array(items), Schema::Array(array)) => {

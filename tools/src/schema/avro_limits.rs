@@ -38,7 +38,7 @@ impl<'b> LimitCheck<'b> {
         self.values_left = self
             .values_left
             .checked_sub(1)
-            .context("the record contains more values than are allowed for its size in bytes")?;
+            .context("the record declares too many values for its size in bytes, so it is not decoded")?;
         match resolve(schema, types)? {
             Schema::Null => {}
             Schema::Boolean => self.skip(1)?,
@@ -62,7 +62,7 @@ impl<'b> LimitCheck<'b> {
                 let variant = union
                     .variants()
                     .get(at)
-                    .context("the data selects a type that its union does not have")?;
+                    .context("the Avro data refers to a branch that the schema's union does not have")?;
                 self.value(variant, types, depth + 1)?;
             }
             Schema::Record(record) => {

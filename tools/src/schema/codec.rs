@@ -47,8 +47,9 @@ impl Codec {
     pub async fn of_subject(admin: &Admin, subject: &str, message: Option<&str>) -> anyhow::Result<Self> {
         if subject.starts_with(":.") && !subject.starts_with(":.:") {
             bail!(
-                "{subject} is in a non-default schema context (a registry namespace with its own ids), so \
-                 consumers would resolve its id to the wrong schema. Use a subject in the default context"
+                "subject {subject} is in a non-default schema context, which has its own schema ids. Consumers \
+                 would look up the id in the default context and get the wrong schema. Use a subject in the \
+                 default context"
             );
         }
         let found = admin.schema(&SchemaName::Latest(subject.to_owned())).await?;
@@ -143,8 +144,10 @@ impl Codec {
             }
             Kind::Json(_) => data.to_vec(),
             Kind::Protobuf { file, .. } => {
-                let (place, data) = framing::message(data)
-                    .context("the record's Protobuf message index is missing or invalid")?;
+                let (place, data) = framing::message(data).context(
+                    "the record's Protobuf message index, which follows the schema id and selects the \
+                         message type, is missing or invalid",
+                )?;
                 let kind = framing::message_at(file, &place).context(
                     "the record's Protobuf message index names a message type that the schema does not have",
                 )?;
@@ -247,7 +250,10 @@ fn select_message(file: &FileDescriptor, wanted: Option<&str>) -> anyhow::Result
     found.ok_or_else(|| match wanted {
         Some(wanted) => anyhow!("the schema has no message `{wanted}`: choose one of {}", names.join(", ")),
         None => {
-            anyhow!("the schema has several messages: choose one with --schema-message: {}", names.join(", "))
+            anyhow!(
+                "the schema has several messages ({}): choose one with --schema-message",
+                names.join(", ")
+            )
         }
     })
 }

@@ -36,7 +36,7 @@ impl KeySelection {
             (None, None, Some(until)) => {
                 anyhow::ensure!(
                     from < until,
-                    "the range is empty: --from must be below --until, also with --reverse"
+                    "the range is empty: --from must be below --until, even with --reverse"
                 );
                 KeyRange::between(from, until)
             }

@@ -71,7 +71,7 @@ impl FenceArgs {
             Some(OperationResult::Nested(outcome)) => Ok(outcome),
             _ => bail!(
                 "nothing was changed: the lock `{}` with token {token} is not held in table `{}`. Take the lock \
-                 again, in this table",
+                 again, and make sure that it is in the same table as the keys that you change",
                 output::printable(key),
                 table.name()
             ),
@@ -94,7 +94,7 @@ pub(super) async fn put(common: &GlobalOptions, args: PutArgs) -> anyhow::Result
     }
     let outcome = fence.commit(common, &table, txn).await?;
     let (shown, revision) = (key_text(&key), outcome.revision);
-    let cause = if if_absent { "already exists" } else { "does not have the value of --if-value" };
+    let cause = if if_absent { "already exists" } else { "does not have the value given with --if-value" };
     ensure!(
         outcome.succeeded,
         "nothing was changed: key `{shown}` {cause}. Read it with `raftline table get`"

@@ -67,8 +67,8 @@ fn metadata_voters_count_once_the_change_is_committed() {
             status.replicas.push(ReplicaStatus::default().voters(voters).voters_before(voters_before));
         }
     };
-    check(change(&[1], &[]), "voters are changing from 1 to 1,2,3");
-    check(change(&[1, 2, 3], &[1]), "voters are changing from 1 to 1,2,3");
+    check(change(&[1], &[]), "voters are changing from brokers 1 to brokers 1,2,3");
+    check(change(&[1, 2, 3], &[1]), "voters are changing from brokers 1 to brokers 1,2,3");
     assert_eq!(of(change(&[1, 2, 3], &[])), Health::default());
 }
 
@@ -98,7 +98,10 @@ fn every_kind_of_problem_is_reported() {
     check(|_, status| status.disk_free_bytes = 99, "it rejects produce requests");
     check(|_, status| status.disk_free_bytes = 149, "it will reject produce requests");
     check(|_, status| status.replicas[0].failure = "bad sector".into(), "replica of t/0 offline: bad sector");
-    check(|_, status| status.replicas[1].role = "joining".into(), "broker 1 cannot vote in t/1 until");
+    check(
+        |_, status| status.replicas[1].role = "joining".into(),
+        "broker 1 cannot vote in leader elections for t/1 until",
+    );
     let untold = |role: &str| ReplicaStatus::default().group(2).role(role.into());
     check(
         |_, status| status.replicas[1] = untold("opening"),
@@ -143,7 +146,10 @@ fn every_kind_of_problem_is_reported() {
 
 #[test]
 fn lag_is_measured_from_each_replicas_own_status() {
-    check(|_, status| status.replicas[1].last_index = 3999, "broker 1 is 1001 entries behind in t/1");
+    check(
+        |_, status| status.replicas[1].last_index = 3999,
+        "broker 1 is 1001 log entries behind the leader of t/1",
+    );
     assert_eq!(of(|_, status| status.replicas[1].last_index = 4000).problems, Vec::<String>::new());
     // A small but lasting lag: the leader no longer counts the replica as in sync.
     check(
