@@ -66,8 +66,8 @@ impl Incoming {
                 tracing::warn!(
                     from,
                     refused = self.refused + 1,
-                    "too many connections: new ones are closed. Close idle clients, or raise \
-                     --max-connections"
+                    "this broker has too many connections, so it closes new ones. Close idle clients, or \
+                     raise --max-connections"
                 );
             }
             self.refused += 1;
@@ -106,7 +106,8 @@ impl Stream for Incoming {
                     self.slots.record_refusal();
                     // Log once, not ten times a second while the shortage lasts.
                     if !std::mem::replace(&mut self.starved, true) {
-                        tracing::warn!(%error, "no connection can be accepted for now: raise the descriptor limit (ulimit -n)");
+                        tracing::warn!(%error, "this broker cannot accept connections at the moment. If it \
+                            ran out of file descriptors, raise the limit (ulimit -n)");
                     }
                     self.pause = Some(Box::pin(tokio::time::sleep(limits::ACCEPT_PAUSE)));
                 }

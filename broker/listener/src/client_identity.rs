@@ -52,7 +52,12 @@ impl ClientIdentity {
     pub(crate) fn certify(&mut self, user: Option<String>) {
         match user.filter(|user| !user.is_empty() && !user.contains(char::is_control)) {
             Some(user) => (self.client.principal, self.is_certified) = (format!("User:{user}").into(), true),
-            None => self.refusal = Some("the certificate's subject maps to no user: see tls-principal-rules"),
+            None => {
+                self.refusal = Some(
+                    "no user name can be derived from the client certificate's \
+                     subject. Check the broker's --tls-principal-rules",
+                )
+            }
         }
     }
 
@@ -63,7 +68,9 @@ impl ClientIdentity {
             self.peer = PeerProof::NotNeeded;
         }
         let is_trusted = if self.peer_protocol.is_some() {
-            self.refusal = Some("this connection is reserved for brokers");
+            self.refusal = Some(
+                "this connection was opened for traffic between brokers, so it cannot carry client requests",
+            );
             self.peer != PeerProof::Missing
         } else if self.policy.needs_tls() && !self.has_tls {
             self.refusal = Some("this listener needs TLS");

@@ -81,8 +81,8 @@ impl ListenerHints {
             }
             ClientProtocol::Tls => {
                 format!(
-                    "a client requested TLS at the gRPC port {grpc}, which has no TLS: connect in plain text, or \
-                     see --grpc and --peer-tls"
+                    "a client requested TLS at the gRPC port {grpc}, which has no TLS. Connect without \
+                     TLS, or enable TLS with --grpc tls://ADDRESS (for clients) or --peer-tls (for brokers)"
                 )
             }
             ClientProtocol::Http => {
@@ -92,7 +92,10 @@ impl ListenerHints {
                 )
             }
             ClientProtocol::Grpc | ClientProtocol::Unknown => {
-                format!("a client does not speak gRPC at the gRPC port {grpc}")
+                format!(
+                    "a client at the gRPC port {grpc} does not speak gRPC. Check which protocol and \
+                     port it is configured to use"
+                )
             }
         }
     }
@@ -106,8 +109,8 @@ impl ListenerHints {
                 Some(format!("{PROTOCOL_MISMATCH_PREFIX} {kafka}: use the gRPC port {grpc}"))
             }
             ClientProtocol::Tls => Some(format!(
-                "a client requested TLS at Kafka's port {kafka}, which has no TLS: use PLAINTEXT, or give the \
-                 listener a scheme such as tls://"
+                "a client requested TLS at Kafka's port {kafka}, which has no TLS: set the client's \
+                 security.protocol to PLAINTEXT, or prefix the --kafka address with tls://"
             )),
             ClientProtocol::Http => Some(format!(
                 "a client speaks HTTP at Kafka's port {kafka}, which serves only the Kafka protocol: {}",
@@ -133,8 +136,8 @@ impl ListenerHints {
                 Some(format!("a Kafka client connected to the HTTP port {http}: use the Kafka port {kafka}"))
             }
             ClientProtocol::Tls => Some(format!(
-                "a client requested TLS at the HTTP port {http}, which has no TLS: use http://, or give the \
-                 listener a scheme such as tls://"
+                "a client requested TLS at the HTTP port {http}, which has no TLS: use an http:// URL, or \
+                 prefix the --http address with tls://"
             )),
             // The HTTP server answers an unknown protocol with an HTTP error.
             ClientProtocol::Http | ClientProtocol::Unknown => None,
@@ -145,7 +148,7 @@ impl ListenerHints {
     fn http(&self) -> String {
         match &self.http {
             Some(http) => format!("use the HTTP port {http}"),
-            None => "there is no HTTP listener: start the broker with --http".to_owned(),
+            None => "start the broker with --http to add an HTTP listener".to_owned(),
         }
     }
 

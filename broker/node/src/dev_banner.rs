@@ -47,7 +47,7 @@ fn text(data_dir: &str, ready: &Ready, makes_topics: bool, security: &SecurityCo
              (docs/security.md).\n"
         }
         true => "\nNo login is needed: anyone who can reach these addresses has full access.\n",
-        false => "\nNo login is needed, so it listens on loopback only (see --insecure-listen).\n",
+        false => "\nNo login is needed, so the broker listens on loopback only (see --insecure-listen).\n",
     });
     text.push_str("\nTry next, in another terminal:\n");
     if !makes_topics {
@@ -59,7 +59,9 @@ fn text(data_dir: &str, ready: &Ready, makes_topics: bool, security: &SecurityCo
     if let Some((_, address)) = kafka.first() {
         let _ = writeln!(text, "  kcat -b {address} -C -t events -e");
     }
-    text.push_str("\nCtrl-C stops it. Only warnings are logged here; --log-level info shows more.\n\n");
+    text.push_str(
+        "\nCtrl-C stops the broker. Only warnings are logged here; --log-level info shows more.\n\n",
+    );
     text
 }
 

@@ -257,15 +257,15 @@ async fn release_directory(identity: &Arc<Identity>, is_right: bool) {
         Ok(Err(error)) => {
             tracing::warn!(
                 %error,
-                "failed to save the counters with which this broker detects that another broker was \
-                 restored from an old backup. Check this broker's disk"
+                "failed to update this broker's identity file. After a restart, this broker may not notice \
+                 if another broker was restored from an old backup. Check this broker's disk"
             )
         }
         Err(error) => {
             tracing::error!(
                 %error,
-                "failed to save the counters with which this broker detects that another broker was \
-                 restored from an old backup. Check this broker's disk"
+                "failed to update this broker's identity file. After a restart, this broker may not notice \
+                 if another broker was restored from an old backup. Check this broker's disk"
             )
         }
     }

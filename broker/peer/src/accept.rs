@@ -66,14 +66,14 @@ pub enum PeerProof {
 }
 
 impl PeerProof {
-    pub const MISSING: &str = "it presented no certificate of a broker of this cluster. Start both brokers \
-        with --peer-tls required";
+    pub const MISSING: &str = "the connecting side presented no certificate that identifies it as a broker \
+        of this cluster. Start both brokers with --peer-tls required";
 
     /// Returns the reason why the caller cannot be the node `claimed`, if there is one.
     fn rejection_reason(self, claimed: NodeId) -> Option<String> {
         match self {
             Self::Node(certified) if certified != claimed => {
-                Some(format!("its certificate belongs to broker {certified}"))
+                Some(format!("the connecting broker's certificate belongs to broker {certified}"))
             }
             Self::Missing => Some(Self::MISSING.to_owned()),
             Self::Node(_) | Self::NotNeeded => None,
@@ -422,7 +422,7 @@ fn check_incarnations(service: &PeerService, remote: Remote, batch: &Batch) -> R
     let (from, to) = pair;
     let met = remote.incarnation;
     Err(format!(
-        "the messages name the wrong sender or recipient: they are addressed from data directory id {from} \
-         to id {to}, but this connection is from id {met} to id {ours}"
+        "the messages name the wrong sender or recipient. They name the data directory ids {from} and \
+         {to}, but the two connected brokers have the ids {met} and {ours}"
     ))
 }

@@ -52,7 +52,8 @@ pub(crate) enum Malformed {
     #[error("failed to decode the log entries in a message for Raft group {group}: {error}")]
     Entries { group: GroupId, error: EntryError },
     #[error(
-        "a log entry for Raft group {group} that is intact, but that this version cannot decode ({error})"
+        "a log entry for Raft group {group} that this version cannot decode, although its checksum is \
+         correct ({error})"
     )]
     NotUnderstood { group: GroupId, error: EntryError },
     #[error("a message for Raft group {group} contains log entry {} of term {}, which belongs to Raft \

@@ -217,7 +217,7 @@ impl Dialler {
     async fn handshake(&self, class: ConnectionClass, socket: Box<dyn Duplex>) -> Result<Link, LinkFailure> {
         let queue = self.shared.known.with_peer(self.peer, |peer| Arc::clone(peer.queues.queue(class)));
         let queue = queue.ok_or_else(|| {
-            LinkFailure::PeerRejected("it is not a known member of this cluster".to_owned())
+            LinkFailure::PeerRejected("the other broker is not a known member of this cluster".to_owned())
         })?;
         let guard = QueueGuard { connection: queue.attach(), queue: Arc::clone(&queue) };
         let remote = Arc::new(std::sync::OnceLock::new());

@@ -120,8 +120,8 @@ impl Local {
             Ok(theirs) => theirs,
             Err(length) => {
                 let text = format!(
-                    "it sent a cluster id of {length} bytes instead of 16. Run the same version of Raftline \
-                     on both"
+                    "the connecting broker sent a cluster id of {length} bytes instead of 16. Run the same \
+                     version of Raftline on both"
                 );
                 return Err(self.refusal(RefusalReason::Malformed, hello, text));
             }
@@ -129,8 +129,8 @@ impl Local {
         match (self.identity.cluster_id(), theirs) {
             (Some(ours), Some(theirs)) if ours != theirs => {
                 let text = format!(
-                    "they belong to different clusters that are both named `{}` (cluster ids {ours} and \
-                     {theirs}). Correct --peer or --data-dir on the misconfigured broker",
+                    "the two brokers belong to different clusters that are both named `{}` (cluster ids \
+                     {ours} and {theirs}). Correct --peer or --data-dir on the misconfigured broker",
                     hello.cluster_name
                 );
                 Err(self.refusal(RefusalReason::OtherCluster, hello, text))
@@ -205,8 +205,8 @@ impl Local {
             Err(error) => {
                 let own = self.identity.node();
                 let text = format!(
-                    "broker {own} could not update its identity file ({error}). Check the disk of broker \
-                     {own}"
+                    "broker {own} could not write to its data directory ({error}). Check the disk of \
+                     broker {own}"
                 );
                 return Err(self.refusal(RefusalReason::Unspecified, hello, text));
             }
@@ -230,7 +230,8 @@ impl Local {
         let found = Incarnation(welcome.incarnation);
         if node != dialled {
             return Err(format!(
-                "broker {node} answers where broker {dialled} was expected. Correct the addresses in --peer"
+                "this broker tried to reach broker {dialled}, but broker {node} answers at that address. \
+                 Correct the addresses in --peer"
             ));
         }
         let theirs = cluster_id(&welcome.cluster_id).map_err(|length| {
@@ -275,12 +276,12 @@ impl Local {
             Ok(PeerDiskStatus::RolledBack(outdated)) => return Err(old_copy(node, outdated)),
             Err(error) => {
                 return Err(format!(
-                    "this broker could not update its identity file ({error}). Check its disk"
+                    "this broker could not write to its data directory ({error}). Check its disk"
                 ));
             }
         }
         self.identity.mark_accepted().map_err(|error| {
-            format!("this broker could not update its identity file ({error}). Check its disk")
+            format!("this broker could not write to its data directory ({error}). Check its disk")
         })?;
         Ok(Remote { node, incarnation: found, boot, protocol })
     }
@@ -318,13 +319,13 @@ fn old_copy(node: NodeId, outdated: Rollback) -> String {
     match outdated {
         Rollback::Started { known, found } => format!(
             "broker {node} runs on an old copy of its data directory, which may lack acknowledged writes \
-             (its count of broker starts fell from {known} to {found}). Stop it, and restore the original \
-             directory"
+             (the broker was started {known} times, but this copy records only {found} starts). Stop \
+             broker {node}, and restore the original directory"
         ),
         Rollback::Recorded { known, found } => format!(
             "broker {node} runs on an old copy or disk snapshot of its data directory, which lacks \
-             acknowledged writes (the directory had {known} changes of Raft state, and has {found} now). \
-             Stop it, and restore the original directory"
+             acknowledged writes (the broker had saved {known} changes of Raft state, but this copy holds \
+             only {found}). Stop broker {node}, and restore the original directory"
         ),
     }
 }
@@ -486,7 +487,7 @@ mod tests {
             let refusal = one.check_hello(&Hello { from_boot: boot, ..old.clone() }).unwrap_err();
             assert_eq!(refusal.reason(), RefusalReason::OldCopy);
             let text = refusal.message;
-            assert!(text.contains("starts fell from 2 to 1"), "{text}");
+            assert!(text.contains("started 2 times, but this copy records only 1"), "{text}");
         }
         let twin = Hello { from_boot: 0x44, ..next.hello(NodeId(1)) };
         assert_eq!(one.check_hello(&twin).unwrap_err().reason(), RefusalReason::OldCopy);
@@ -536,6 +537,6 @@ mod tests {
         let text = two.check_welcome(NodeId(1), &one.welcome(6)).unwrap_err();
         assert!(text.contains("00000022") && text.contains("00000011"), "{text}");
         let text = two.check_welcome(NodeId(3), &one.welcome(6)).unwrap_err();
-        assert!(text.contains("broker 1 answers where broker 3"), "{text}");
+        assert!(text.contains("reach broker 3, but broker 1 answers"), "{text}");
     }
 }

@@ -27,10 +27,11 @@ impl SharedPeers {
             return;
         }
         let reason = format!(
-            "This broker started a second cluster named `{name}` by mistake, because its data directory is \
-             not the one (id {expected}) that broker {node} has in the existing cluster. Restore the \
-             original directory. If it is lost, run `raftline cluster replace {node}` against broker \
-             {other}, empty this directory, and start with --join and the address of broker {other}.",
+            "This broker started a second cluster named `{name}` by mistake. It is broker {node} of an \
+             existing cluster, but was started without its original data directory (id {expected}). \
+             Restore the original directory. If that directory is lost, run `raftline cluster replace \
+             {node}` against broker {other}. Then empty the current directory, and start this broker with \
+             --join and the address of broker {other}.",
             name = hello.cluster_name,
             other = hello.from_node,
         );

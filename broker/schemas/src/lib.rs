@@ -207,7 +207,8 @@ impl ParsedSchema {
             (Self::Json(reader), Self::Json(writer)) => json::incompatibilities(reader, writer),
             (Self::Protobuf(reader), Self::Protobuf(writer)) => protobuf::incompatibilities(reader, writer),
             _ if self.language() == writer.language() => {
-                let about = "one of the schemas was stored without validation and cannot be compared; set the subject's compatibility to NONE to register this version";
+                let about = "one of the two schemas was stored without validation, and its types cannot be \
+                    resolved. To register the new version, set the subject's compatibility to NONE";
                 Ok(vec![Incompatibility {
                     code: "UNRESOLVED_SCHEMA",
                     path: "/".to_owned(),

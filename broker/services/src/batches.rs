@@ -33,12 +33,12 @@ pub enum BatchRefusal {
 }
 
 /// The message for [`BatchRefusal::Undecided`].
-pub const SCHEMAS_UNDECIDED: &str = "nothing was appended: the topic requires schema validation, and this broker cannot find out \
-     at the moment whether the records' schemas are registered; try again";
+pub const SCHEMAS_UNDECIDED: &str = "nothing was appended, because this broker cannot check at the moment \
+    whether the records' schemas are registered, as the topic requires. Try again";
 
 /// The message for [`BatchRefusal::OverBudget`].
-pub const OVER_BUDGET: &str = "nothing was appended: the request's batches together exceed the limit on \
-     decompressed data; send this batch again";
+pub const OVER_BUDGET: &str = "nothing was appended from this batch, because the request's batches \
+    together exceed the broker's limit on decompressed bytes per request. Send this batch again";
 
 /// The service that validates produced batches before they are appended.
 pub struct BatchValidator {

@@ -87,8 +87,8 @@ impl CopyChecks {
                     Err(why) if why == OTHER_VERSION => {
                         tracing::warn!(
                         %node, partition = self.view.name_of(group),
-                            "broker {node} runs a version that is too old to verify its replica's \
-                             checksums: the reassignment continues without that check"
+                            "the reassignment continues without verifying the checksums of broker {node}'s \
+                             replica, because that broker's version of Raftline is too old for this check"
                         );
                     }
                     Ok(_) | Err(_) => unverified.push(node),
@@ -160,8 +160,8 @@ impl CopyChecks {
                 }
                 Ok(false) => {}
                 Err(error) => tracing::warn!(partition = checks.view.name_of(group), %error,
-                    "failed to verify the replica's checksums, which a reassignment of the partition is \
-                     waiting for. If this repeats, check the disk"),
+                    "failed to verify the checksums of this broker's replica. The partition's reassignment \
+                     waits until they are verified. If this repeats, check the disk"),
             }
             checks.states.lock().remove(&key);
         }));

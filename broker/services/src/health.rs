@@ -78,7 +78,10 @@ impl Health {
     pub fn not_live(&self) -> Vec<String> {
         let stuck = self.view.condition(self.identity.node()).stuck;
         let told = |shard| {
-            format!("shard {shard} is stalled: this partition thread, or its disk, has stopped responding")
+            format!(
+                "shard {shard} is stalled: the shard (a thread that serves partitions) or its disk has \
+                 stopped responding"
+            )
         };
         stuck.into_iter().map(told).collect()
     }
@@ -126,15 +129,16 @@ impl Health {
         warnings.extend(self.tables.warnings());
         if self.audit.is_stalled() {
             warnings.push(format!(
-                "audit events are queued in memory, because they cannot be written to {}: that requires a \
-                 majority of the topic's replicas, and cluster feature level {ACCESS_LEVEL}",
+                "audit events cannot be written to the topic {}, so they are queued in memory. Check that \
+                 a majority of the topic's replicas is up, and that the cluster is at feature level \
+                 {ACCESS_LEVEL} or higher",
                 AUDIT.name
             ));
         }
         warnings.extend(self.view.alarms().repaired_tail.map(|group| {
             format!(
-                "the disk lost or damaged the newest records of {}, so the damaged log tail was replicated \
-                 again from the leader. Check the disk, and that it honours fsync",
+                "this broker found a damaged log tail in its replica of {}, and copied the affected \
+                 records again from the leader. Check the disk, and that it honours fsync",
                 self.view.name_of(group)
             )
         }));

@@ -132,8 +132,8 @@ impl RecoveryCheck {
             None => better_copy(&copies, survivor)?,
         };
         Some(format!(
-            "{topic}/{index} was not recovered, because {reason}. This command may have overlooked that \
-             broker: check that this machine can reach it, then run the command again"
+            "{topic}/{index} was not recovered, because {reason}. Check that you can reach that broker \
+             from this machine, so that the command takes it into account. Then run the command again"
         ))
     }
 
@@ -168,9 +168,9 @@ fn better_copy(copies: &BTreeMap<NodeId, CopyState>, survivor: NodeId) -> Option
         CopyState::Readable { last, .. } => {
             (*last > kept).then(|| format!("broker {node} has a more complete copy"))
         }
-        CopyState::Unknown => {
-            Some(format!("broker {node} is still loading its copy, or hangs and must be stopped first"))
-        }
+        CopyState::Unknown => Some(format!(
+            "broker {node} is still loading its copy of the partition, or hangs (if so, stop it first)"
+        )),
         CopyState::Unsupported => (kept == (0, 0)).then(|| format!("broker {node} still has a usable copy")),
         CopyState::Unusable => None,
     })

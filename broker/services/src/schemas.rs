@@ -8,6 +8,7 @@ mod deletion;
 mod draft;
 mod equivalence;
 mod error;
+mod explanation;
 mod guid;
 mod names;
 mod record_subjects;
@@ -312,8 +313,8 @@ fn referenced(
         // A soft-deleted version can still be resolved.
         let schema = find(schemas, &subject, version, Deleted::Included).map_err(|_| {
             SchemaRefusal::InvalidSchema(format!(
-                "the schema's reference to version {} of the subject '{subject}' (as '{}') is invalid, because \
-                 that version does not exist",
+                "the schema refers to version {} of the subject '{subject}' under the name '{}', but that \
+                 version does not exist",
                 reference.version, reference.name
             ))
         })?;

@@ -21,8 +21,8 @@ pub(super) async fn keep_updated(identity: Arc<Identity>) {
         match written {
             Ok(Ok(())) => noted = Some(recorded),
             Ok(Err(error)) => {
-                tracing::debug!(%error, "failed to write the file that detects whether this data directory \
-                     is later replaced by an old copy")
+                tracing::debug!(%error, "failed to update a marker file in the data directory: retrying. \
+                    The broker uses that file at startup to detect a restore from an old backup")
             }
             Err(_) => return,
         }

@@ -35,8 +35,9 @@ pub enum ServeError {
     Security(#[from] FileError),
     /// A listener without authentication is not on loopback, and `--insecure-listen` is not set.
     #[error(
-        "--{key} {address} is not on loopback and has no authentication: prefix it with sasl+tls:// or \
-         mtls:// (docs/security.md), or pass --insecure-listen"
+        "--{key} {address} is not on loopback and has no authentication, so anyone on the network could \
+         connect. Prefix the address with sasl+tls:// or mtls:// (docs/security.md), or pass \
+         --insecure-listen to accept the risk"
     )]
     Exposed { key: &'static str, address: String },
     /// The signal handlers could not be installed.
@@ -46,7 +47,7 @@ pub enum ServeError {
     #[error("this broker's copy of the cluster's metadata cannot be used: {reason}")]
     Metadata { reason: String },
     /// The data directory is a copy of another one. Starting with `--adopt-copy-token` and this token accepts it.
-    #[error("{reason}. To do so, start with --adopt-copy-token {token}")]
+    #[error("{reason}. To adopt the copy, start with --adopt-copy-token {token}")]
     Copy { reason: String, token: String },
     /// Other brokers still run Raftline's first release, which does not support a rolling upgrade to this version.
     #[error(
@@ -57,9 +58,10 @@ pub enum ServeError {
     /// The data directory is from the first release, and a peer's address is not configured, so the broker cannot check
     /// whether that peer still runs the first release.
     #[error(
-        "Not started, and the data directory is unchanged: it is from the first release of Raftline, and \
-         --peer does not name broker {node} of its cluster. To upgrade, stop all brokers, then start all of \
-         them with this version and their previous --peer options"
+        "Not started, and the data directory is unchanged: it is from the first release of Raftline. This \
+         broker must check that broker {node} no longer runs that release, but --peer has no address for \
+         broker {node}. To upgrade, stop all brokers, then start all of them with this version and their \
+         previous --peer options"
     )]
     UnnamedOldPeer { node: NodeId },
     /// The cluster rejected this node.

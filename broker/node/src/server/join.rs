@@ -216,8 +216,8 @@ async fn fetch_members(config: &Config, identity: &Identity, peers: &Peers) -> R
                     check_node_id_is_free(identity, &members.brokers)?;
                     if members.feature_level > FEATURE_LEVEL_MAX {
                         let text = format!(
-                            "the cluster is at feature level {}, but this version supports none above \
-                             {FEATURE_LEVEL_MAX}: run a newer raftlined",
+                            "the cluster is at feature level {}, but this broker supports only levels up \
+                             to {FEATURE_LEVEL_MAX}: run a newer raftlined",
                             members.feature_level
                         );
                         return Err(ServeError::Rejected(text));
@@ -255,9 +255,9 @@ fn check_node_id_is_free(identity: &Identity, brokers: &[BrokerRecord]) -> Resul
     match brokers.iter().find(|broker| broker.node == node && broker.incarnation != disk) {
         None => Ok(()),
         Some(other) => Err(ServeError::Rejected(format!(
-            "the cluster already has a broker {node}, at {} with data directory id {}: give this broker \
-             another --node-id. If that broker's data directory is lost, run `raftline cluster replace \
-             {node}` against another broker, and start this broker again",
+            "the cluster already has a broker {node} (at {}, with data directory id {}). To add a new \
+             broker, choose another --node-id. To replace broker {node} after its data directory was lost, \
+             run `raftline cluster replace {node}` against a running broker, then start this broker again",
             other.grpc_address, other.incarnation
         ))),
     }

@@ -67,8 +67,8 @@ pub(super) async fn check_exposure(config: &Config) -> Result<(), ServeError> {
         tracing::warn!("{}", exposure_warning(&exposed, security));
     } else if !local.is_empty() {
         tracing::info!(
-            "no login is needed for {}, so these listeners accept connections on loopback only (see \
-             --insecure-listen)",
+            "these listeners need no login, so they accept connections on loopback only: {}. To open them \
+             to other machines without a login, see --insecure-listen",
             local.join(", ")
         );
     }

@@ -51,7 +51,7 @@ pub(super) async fn replace_states(
     for (shard, generation) in (0..).zip(generations) {
         if let Some(file) = lost_file(disk, config, shard).filter(|_| may_ask) {
             tracing::warn!(file = %file.display(), "a file with this broker's Raft state is missing or \
-                damaged. Rebuilding the file with the other brokers' help. Check the disk");
+                damaged. Rebuilding the file with information from the other brokers. Check the disk");
             // A torn tail does not matter here: no replica counts until it is known to hold all committed entries.
             open_journal(disk, data_dir, shard, identity.incarnation()).map_err(EngineError::from)?;
             let readmitted = if shard > 0 {
@@ -63,9 +63,10 @@ pub(super) async fn replace_states(
                 readmitted
             } else {
                 tracing::error!(
-                    "not readmitted to the cluster: this broker cannot rebuild its lost Raft state, because \
-                     the other brokers do not form a majority. Start the brokers that are down. If they are \
-                     permanently lost, see `raftline cluster restore`"
+                    "this broker was not readmitted to the cluster after it lost a Raft state file. It \
+                     needs answers from a majority of the brokers to rebuild the file, and too few \
+                     answered. Start the brokers that are down. If they are permanently lost, see \
+                     `raftline cluster restore`"
                 );
                 break;
             };
@@ -169,15 +170,15 @@ fn log_progress(shard: u32, unknown: Option<&Unknown>) {
         Some(Unknown::Terms(groups)) => tracing::warn!(
             shard,
             replicas = groups.len(),
-            "readmitted to the cluster: this broker rebuilt its lost Raft terms and votes, except for some \
-             replicas, which stay offline until more of the other brokers respond. `raftline cluster health` lists \
-             those replicas"
+            "this broker rebuilt a lost Raft state file and was readmitted to the cluster. Some of its \
+             replicas stay offline until more of the other brokers respond. `raftline cluster health` \
+             lists those replicas"
         ),
         Some(Unknown::Groups) => {}
         None => tracing::info!(
             shard,
-            "readmitted to the cluster: this broker rebuilt its lost Raft terms and votes. Each replica votes in \
-         elections again once it has caught up with its leader"
+            "this broker rebuilt a lost Raft state file and was readmitted to the cluster. Each replica \
+             votes in elections again once it has caught up with its leader"
         ),
     }
 }

@@ -145,8 +145,8 @@ pub(super) fn start(
     tasks.spawn(leader_broadcast::broadcast(Arc::clone(view), node, peers.outbox()));
     // Reserve the ballast before peers rely on this node, so that it can restart even if the disk fills up.
     if let Err(error) = ballast::reserve(&config.data_dir) {
-        tracing::warn!(%error, "no disk space is reserved for the next start: free some disk space, or the \
-             broker will be unable to restart if the disk fills up");
+        tracing::warn!(%error, "failed to reserve disk space for the next start, so this broker will be \
+            unable to restart if the disk fills up. Free some disk space");
     }
     // Dial last, because a peer that sees this node connects back immediately.
     peers.dial(engine.heartbeat(), view, clock, stop, &mut tasks);

@@ -213,9 +213,9 @@ impl AvroReader {
             check_name(name, self.validation)?;
             let is_strict = self.validation == Validation::Strict;
             if (is_strict && name.contains('.')) || !names.insert(name) {
-                return Err(invalid(format!(
-                    "the field `{name}` of `{record}` is duplicated, or has a dot in its name"
-                )));
+                let problem =
+                    if is_strict && name.contains('.') { "has a dot in its name" } else { "is duplicated" };
+                return Err(invalid(format!("the field `{name}` of `{record}` {problem}")));
             }
             let order = text(field, "order").map(str::to_ascii_lowercase).filter(|_| is_strict);
             if !matches!(order.as_deref(), None | Some("ascending" | "descending" | "ignore")) {
@@ -303,11 +303,10 @@ fn enumeration(name: TypeName, attributes: &Attributes, validation: Validation) 
     let mut seen = HashSet::new();
     for symbol in &symbols {
         check_name(symbol, validation)?;
-        if (validation == Validation::Strict && symbol.contains('.')) || !seen.insert(*symbol) {
-            return Err(invalid(format!(
-                "the symbol `{symbol}` of `{}` is duplicated, or has a dot in it",
-                name.full
-            )));
+        let has_dot = validation == Validation::Strict && symbol.contains('.');
+        if has_dot || !seen.insert(*symbol) {
+            let problem = if has_dot { "has a dot in it" } else { "is duplicated" };
+            return Err(invalid(format!("the symbol `{symbol}` of `{}` {problem}", name.full)));
         }
     }
     let default = text(attributes, "default");

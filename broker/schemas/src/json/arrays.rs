@@ -24,7 +24,7 @@ pub(super) fn compare(
             vec![comparison.incompatibility_at(
                 "items",
                 "SCHEMA_ADDED",
-                "items were previously unconstrained",
+                "the reader restricts the array's items, but the writer does not",
             )]
         }
         (_, None) => Vec::new(),
@@ -56,7 +56,7 @@ pub(super) fn compare(
         found.push(comparison.incompatibility_at(
             "uniqueItems",
             "UNIQUE_ITEMS_ADDED",
-            "items must now be unique",
+            "the reader requires unique items, but the writer does not",
         ));
     }
     Ok(found)

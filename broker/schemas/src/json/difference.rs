@@ -81,7 +81,7 @@ impl Rules for JsonDifference<'_> {
             (Shape::Const(_), Shape::Const(_)) => Ok(vec![comparison.incompatibility_at(
                 "const",
                 "ENUM_ARRAY_CHANGED",
-                "the value required by `const` changed",
+                "the reader and the writer require different `const` values",
             )]),
             (Shape::Enum(old), Shape::Enum(new)) => values(old, new, comparison),
             (Shape::Combined(old, parts), Shape::Combined(new, now_parts)) => {
@@ -94,7 +94,7 @@ impl Rules for JsonDifference<'_> {
                 Ok(vec![comparison.incompatibility_at(
                     "not",
                     "NOT_TYPE_EXTENDED",
-                    "the `not` schema now excludes more values",
+                    "the reader's `not` excludes values that the writer allows",
                 )])
             }
             (Shape::Object(old), Shape::Object(new)) => {
@@ -110,7 +110,11 @@ impl Rules for JsonDifference<'_> {
             | (Shape::Ref(_), Shape::Ref(_)) => Ok(Vec::new()),
             _ if old.is_bytes && new.is_bytes => Ok(Vec::new()),
             (old, new) => {
-                let about = format!("the type changed from {} to {}", kind_name(old), kind_name(new));
+                let about = format!(
+                    "the writer's type is {}, but the reader's is {}",
+                    kind_name(old),
+                    kind_name(new)
+                );
                 Ok(vec![comparison.incompatibility("TYPE_CHANGED", about)])
             }
         }
@@ -158,12 +162,16 @@ pub(super) fn bound(
         return Some(comparison.incompatibility_at(
             codes.keyword,
             codes.added,
-            format!("the new limit is {new}"),
+            format!("the reader sets a limit of {new}, but the writer sets none"),
         ));
     };
     let is_tighter = if which == Bound::Upper { new < old } else { new > old };
     is_tighter.then(|| {
-        comparison.incompatibility_at(codes.keyword, codes.tightened, format!("changed from {old} to {new}"))
+        comparison.incompatibility_at(
+            codes.keyword,
+            codes.tightened,
+            format!("the reader's limit ({new}) is stricter than the writer's ({old})"),
+        )
     })
 }
 
@@ -226,11 +234,14 @@ fn numbers(
         found.push(comparison.incompatibility_at(
             "multipleOf",
             code,
-            format!("values must now be multiples of {new}"),
+            format!("the reader accepts only multiples of {new}, but the writer allows other numbers"),
         ));
     }
     if new.is_integer && !old.is_integer {
-        found.push(comparison.incompatibility("TYPE_NARROWED", "only integers are now allowed"));
+        found.push(comparison.incompatibility(
+            "TYPE_NARROWED",
+            "the reader accepts only integers, but the writer allows fractions",
+        ));
     }
     found
 }
@@ -250,7 +261,8 @@ fn values(old: &[Value], new: &[Value], comparison: &mut JsonComparison<'_, '_>)
     let is_narrowed = new.iter().all(|value| was.contains(value));
     let code = if is_narrowed { "ENUM_ARRAY_NARROWED" } else { "ENUM_ARRAY_CHANGED" };
     let first: String = first.to_string().chars().take(100).collect();
-    let about = format!("{} values are no longer allowed, including {first}", missing.len());
+    let about =
+        format!("the reader's enum lacks {} of the writer's values, including {first}", missing.len());
     Ok(vec![comparison.incompatibility_at("enum", code, about)])
 }
 
@@ -266,22 +278,21 @@ fn combined(
         || (was_one && (is_one || new == Criterion::One))
         || (is_one && old == Criterion::All);
     if old != new && !is_extended {
-        let about = format!("the combinator changed from {} to {}", criterion_name(old), criterion_name(new));
+        let about =
+            format!("the writer uses {}, but the reader uses {}", criterion_name(old), criterion_name(new));
         return Ok(vec![comparison.incompatibility("COMBINED_TYPE_CHANGED", about)]);
     }
     let mut found = Vec::new();
     if parts.len() < now_parts.len() && new == Criterion::All {
-        found.push(
-            comparison.incompatibility(
-                "PRODUCT_TYPE_EXTENDED",
-                "a value must now match more subschemas than before",
-            ),
-        );
+        found.push(comparison.incompatibility(
+            "PRODUCT_TYPE_EXTENDED",
+            "the reader's allOf requires a value to match more subschemas than the writer does",
+        ));
     } else if parts.len() > now_parts.len() && old != Criterion::All {
-        found.push(
-            comparison
-                .incompatibility("SUM_TYPE_NARROWED", "the new schema has fewer alternative subschemas"),
-        );
+        found.push(comparison.incompatibility(
+            "SUM_TYPE_NARROWED",
+            "the reader accepts fewer alternatives (anyOf or oneOf) than the writer allows",
+        ));
     }
     let mut fits = Vec::with_capacity(parts.len());
     for part in parts {
@@ -294,7 +305,8 @@ fn combined(
         fits.push(with);
     }
     if maximum_matching(&fits, now_parts.len(), comparison)? < parts.len().min(now_parts.len()) {
-        let about = "a subschema of the old schema has no compatible subschema in the new schema";
+        let about = "one of the writer's subschemas (in allOf, anyOf or oneOf) has no compatible \
+            counterpart in the reader";
         found.push(comparison.incompatibility("COMBINED_TYPE_SUBSCHEMAS_CHANGED", about));
     }
     Ok(found)

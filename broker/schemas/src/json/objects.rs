@@ -214,12 +214,14 @@ pub(super) fn additional(
 ) -> ComparisonResult {
     comparison.below(keyword, |comparison| match (old, new) {
         (Additional::Closed, _) | (_, Additional::Open) => Ok(Vec::new()),
-        (_, Additional::Closed) => Ok(vec![
-            comparison.incompatibility(removed, "additional properties or items are no longer allowed"),
-        ]),
-        (Additional::Open, Additional::Of(_)) => Ok(vec![
-            comparison.incompatibility(narrowed, "additional properties or items now accept fewer values"),
-        ]),
+        (_, Additional::Closed) => Ok(vec![comparison.incompatibility(
+            removed,
+            "the writer allows additional properties or items, but the reader does not",
+        )]),
+        (Additional::Open, Additional::Of(_)) => Ok(vec![comparison.incompatibility(
+            narrowed,
+            "the reader restricts additional properties or items, but the writer does not",
+        )]),
         (Additional::Of(old), Additional::Of(new)) => comparison.check((was.to(old), is.to(new))),
     })
 }
@@ -242,13 +244,17 @@ pub(super) fn unevaluated(
     let is_closed = difference.is_nothing(new);
     match old {
         Some(old) if difference.is_nothing(old) || difference.is_anything(new) => Ok(Vec::new()),
-        _ if is_closed => Ok(comparison
-            .below(keyword, misfit(removed, "unevaluated properties or items are no longer allowed"))),
+        _ if is_closed => Ok(comparison.below(
+            keyword,
+            misfit(removed, "the writer allows unevaluated properties or items, but the reader does not"),
+        )),
         Some(old) if !difference.is_anything(old) => {
             comparison.below(keyword, |comparison| comparison.check((old, new)))
         }
-        _ => Ok(comparison
-            .below(keyword, misfit(narrowed, "unevaluated properties or items now accept fewer values"))),
+        _ => Ok(comparison.below(
+            keyword,
+            misfit(narrowed, "the reader restricts unevaluated properties or items, but the writer does not"),
+        )),
     }
 }
 

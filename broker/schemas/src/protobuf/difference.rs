@@ -15,7 +15,8 @@ pub(crate) fn incompatibilities(
     let (old, new) = (&writer.graph, &reader.graph);
     let mut found = compare(&ProtobufDifference { old, new }, (old.root(), new.root()))?;
     if old.package != new.package {
-        let about = format!("the package changed from `{}` to `{}`", old.package, new.package);
+        let about =
+            format!("the writer's package is `{}`, but the reader's is `{}`", old.package, new.package);
         found.insert(0, Incompatibility { code: "PACKAGE_CHANGED", path: "/".to_owned(), detail: about });
     }
     Ok(found)
@@ -87,7 +88,11 @@ impl ProtobufDifference<'_> {
             (FieldType::Scalar(old), FieldType::Scalar(new)) if old != new => {
                 Ok(vec![comparison.incompatibility(
                     "FIELD_SCALAR_KIND_CHANGED",
-                    format!("the writer's encoding is {old:?}, but the reader's is {new:?}"),
+                    format!(
+                        "the writer's type is {}, but the reader's is {}",
+                        scalar_names(*old),
+                        scalar_names(*new)
+                    ),
                 )])
             }
             (FieldType::Scalar(kind), FieldType::Scalar(_)) => {
@@ -113,7 +118,9 @@ impl ProtobufDifference<'_> {
                 }
                 let mut found = comparison.check((*old, *new))?;
                 if !found.is_empty() {
-                    found.push(comparison.incompatibility("FIELD_NAMED_TYPE_CHANGED", now.name.as_str()));
+                    let about =
+                        format!("the two definitions of the imported type `{}` are incompatible", now.name);
+                    found.push(comparison.incompatibility("FIELD_NAMED_TYPE_CHANGED", about));
                 }
                 Ok(found)
             }
@@ -175,6 +182,19 @@ fn removed_oneofs<'m>(old: &'m Message, new: &Message) -> BTreeSet<&'m str> {
         .filter_map(|(_, field)| field.one_of.as_deref())
         .collect();
     one_ofs(old).filter(|name| !left.contains(name) && !survivors.contains(name)).collect()
+}
+
+/// Returns the `.proto` types that `kind` stands for.
+const fn scalar_names(kind: ScalarKind) -> &'static str {
+    match kind {
+        ScalarKind::Varint => "one of int32/int64/uint32/uint64/bool/enum",
+        ScalarKind::Zigzag => "sint32 or sint64",
+        ScalarKind::Text => "string or bytes",
+        ScalarKind::Fixed32 => "fixed32 or sfixed32",
+        ScalarKind::Fixed64 => "fixed64 or sfixed64",
+        ScalarKind::Float => "float",
+        ScalarKind::Double => "double",
+    }
 }
 
 const fn type_name(of: &FieldType) -> &'static str {

@@ -173,7 +173,9 @@ impl Admission {
             }
             // No backoff: a ticket cannot be guessed, and after a restart every client presents a stale one.
             Ok(Evidence::Ticket(ticket)) => self.check_ticket(&ticket).ok_or_else(|| {
-                LoginError::Refused("the login ticket is not valid any more: log in again".into())
+                LoginError::Refused(
+                    "the session from an earlier login is not valid any more: log in again".into(),
+                )
             }),
             Err(error) => self.attempt(request, "", async { Err(error.into()) }).await,
         }

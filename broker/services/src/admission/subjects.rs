@@ -48,7 +48,8 @@ impl Admission {
         }
         let unnamed = |_| {
             Denial(format!(
-                "{} lacks the permission `describe` on every subject that has this schema",
+                "{} lacks the permission `describe` on the subjects that use this schema. It needs that \
+                 permission on at least one of them",
                 request.principal
             ))
         };

@@ -54,7 +54,7 @@ pub fn credential(
 ) -> Result<ScramCredential, String> {
     if salted.len() != mechanism.key_bytes() {
         return Err(format!(
-            "a salted password of {mechanism} has {} bytes, not {}",
+            "a salted password for {mechanism} must have {} bytes, but this one has {}",
             mechanism.key_bytes(),
             salted.len()
         ));

@@ -116,8 +116,8 @@ impl Cluster {
             return Ok(());
         }
         let text = format!(
-            "cordoned.log.dirs takes *, an empty value, or the log.dirs of broker {node}; a path is accepted only \
-             in a request sent to that broker"
+            "cordoned.log.dirs must be *, empty, or the log.dirs path of broker {node}. To set the path, \
+             send the request directly to broker {node}"
         );
         Err(refused(Reason::InvalidConfig, text))
     }

@@ -111,7 +111,7 @@ impl Inspection {
         let troubles = [
             (
                 disk.free_bytes < self.reserve_bytes + self.reserve_bytes / 2,
-                "its disk is nearly full: the free space is at or near the reserve",
+                "its disk is nearly full, so it rejects new records or will soon do so",
             ),
             (self.view.condition(self.identity.node()).slow, "its disk is slow"),
             (!self.view.closed().is_empty(), "some of its replicas are offline after a storage error"),

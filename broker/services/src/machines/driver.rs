@@ -171,20 +171,21 @@ impl<M: Machine> MachineDriver<M> {
                 restored,
                 records,
                 ?took,
-                "the {name} leads its partition and has loaded its state"
+                "the {name} has loaded its state, and this broker now leads its partition"
             ),
             RuntimeEvent::Rewrites { batches } => tracing::info!(
                 partition,
                 term,
                 batches,
-                "the {name} is converting records that an earlier Raftline version wrote to \
-                     the current format"
+                "the {name} is converting its stored records from the format of an earlier Raftline \
+                 version to the current format"
             ),
             RuntimeEvent::CannotWrite { why } => tracing::warn!(
                 partition,
                 term,
                 why,
-                "the {name} cannot write to its log: changes are rejected with a retriable error until it can"
+                "the {name} cannot write to its log. Until writing works again, requests that change its \
+                 state fail with a retriable error"
             ),
             RuntimeEvent::WritesAgain => tracing::info!(partition, term, "the {name} can write again"),
             RuntimeEvent::Reloads(why) => {

@@ -161,7 +161,8 @@ fn numbered(
     let latest = find(schemas, &subject, WhichVersion::Latest, Deleted::Excluded).map_err(|_| {
         let (subject, name) = (&reference.subject, &reference.name);
         SchemaRefusal::InvalidSchema(format!(
-            "the schema refers to the latest version of '{subject}' as '{name}', but that version does not exist"
+            "the schema refers to the latest version of the subject '{subject}' under the name '{name}', \
+             but that version does not exist"
         ))
     })?;
     Ok(SchemaReference { version: latest.version, ..reference.clone() })

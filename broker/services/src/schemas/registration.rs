@@ -4,6 +4,7 @@
 use super::contexts::in_other_contexts;
 use super::draft::{Details, ParsedDraft, SchemaDraft};
 use super::equivalence::Matcher;
+use super::explanation::{Reader, explain};
 use super::settings::{compatibility, compatibility_group, is_normalizing, mode, validation};
 use super::{
     Compatibility, Deleted, Mode, RegisteredSchema, SchemaRefusal, SchemaRegistry, WhichVersion, find, parse,
@@ -12,7 +13,7 @@ use super::{
 use raftline_engine::threads::controller::Reason;
 use raftline_proto::metadata::Schema;
 use raftline_proto::time::Monotonic;
-use raftline_schemas::{Incompatibility, Language, ParsedSchema, TooComplex, Validation};
+use raftline_schemas::{Language, ParsedSchema, TooComplex, Validation};
 use raftline_shard::image::Schemas;
 use raftline_shard::image::schemas::{SubjectVersion, context_of};
 use raftline_shard::types::{ControllerReply, SchemaChange};
@@ -179,7 +180,7 @@ fn check_mode(schemas: &Schemas, subject: &str, is_copied: bool) -> Result<(), S
     match mode(schemas, subject) {
         mode if mode == needed => Ok(()),
         mode => Err(SchemaRefusal::NotPermitted(format!(
-            "Subject {subject} is in mode {}, but this request needs {}",
+            "Subject {subject} is in mode {}, but this request is allowed only in mode {}",
             mode.name(),
             needed.name()
         ))),
@@ -232,7 +233,8 @@ fn plan_registration(
             return Ok(RegistrationPlan::Existing(found));
         }
         let why = format!(
-            "Version {version} of subject {subject} is schema {} already: delete it permanently first",
+            "Version {version} of subject {subject} already exists, with schema id {}. To replace that \
+             version, first delete it permanently",
             there.id
         );
         return Err(SchemaRefusal::NotPermitted(why));
@@ -241,7 +243,8 @@ fn plan_registration(
     let version = match wanted.version {
         Some(version) if is_copied || version == next => version,
         Some(version) => {
-            let why = format!("version {version} was requested, but the next version is {next}");
+            let why =
+                format!("version {version} was requested, but the subject's next version must be {next}");
             return Err(SchemaRefusal::InvalidSchema(why));
         }
         None => next,
@@ -286,9 +289,8 @@ fn incompatibilities(
         let language = Language::named(&schema.language).unwrap_or(Language::Avro);
         let old = parse(language, &schema.text, &others, Validation::Lenient)?;
         let found = compared(compatibility, new, &old);
-        let found = found.map_err(|TooComplex| SchemaRefusal::InvalidSchema(TooComplex.to_string()))?;
-        if !found.is_empty() {
-            let mut why: Vec<String> = found.iter().map(shown).collect();
+        let mut why = found.map_err(|TooComplex| SchemaRefusal::InvalidSchema(TooComplex.to_string()))?;
+        if !why.is_empty() {
             why.push(format!("{{oldSchemaVersion: {number}}}"));
             why.push(format!("{{oldSchema: '{}'}}", schema.text));
             why.push(format!("{{compatibility: '{}'}}", compatibility.name()));
@@ -302,21 +304,21 @@ fn compared(
     compatibility: Compatibility,
     new: &ParsedSchema,
     old: &ParsedSchema,
-) -> Result<Vec<Incompatibility>, TooComplex> {
+) -> Result<Vec<String>, TooComplex> {
     let (reads, is_read) = match compatibility {
         Compatibility::None => (false, false),
         Compatibility::Backward | Compatibility::BackwardTransitive => (true, false),
         Compatibility::Forward | Compatibility::ForwardTransitive => (false, true),
         Compatibility::Full | Compatibility::FullTransitive => (true, true),
     };
-    let mut found = if reads { new.incompatibilities(old)? } else { Vec::new() };
-    if is_read {
-        found.extend(old.incompatibilities(new)?);
+    let mut why = Vec::new();
+    for (is_checked, side, reader, writer) in
+        [(reads, Reader::NewSchema, new, old), (is_read, Reader::OldSchema, old, new)]
+    {
+        if is_checked {
+            let found = reader.incompatibilities(writer)?;
+            why.extend(found.iter().map(|found| explain(found, side, new.language())));
+        }
     }
-    Ok(found)
-}
-
-fn shown(misfit: &Incompatibility) -> String {
-    let Incompatibility { code, path, detail: about } = misfit;
-    format!("{{errorType:'{code}', description:'at {path}: {about}', additionalInfo:'{about}'}}")
+    Ok(why)
 }
