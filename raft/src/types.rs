@@ -439,14 +439,14 @@ impl fmt::Display for Alarm {
         match self {
             Self::TwoLeaders { term, known, other } => write!(
                 formatter,
-                "brokers {known} and {other} both claim to lead term {term}: check that each broker id is \
-                 used by only one process, and that no data directory is a copy"
+                "brokers {known} and {other} both claim to be the leader in Raft term {term}. Check that \
+                 each broker id is used by only one process, and that no data directory is a copy"
             ),
             Self::TruncateCommitted { from, commit } => write!(
                 formatter,
-                "this replica refused its leader's request to overwrite the log from index {from}, because \
-                 the log is committed through index {commit}. Other replicas have lost acknowledged entries: \
-                 look at their disks for errors"
+                "other replicas have lost acknowledged entries. The leader tried to overwrite this replica's \
+                 log from entry {from}, although the log is committed through entry {commit}. This replica \
+                 refused. To find the cause, look at the other brokers' disks for errors"
             ),
             Self::MatchPastEnd { node, claimed, last } => write!(
                 formatter,
@@ -470,7 +470,7 @@ impl fmt::Display for Alarm {
             Self::NoTermLeft { term } => write!(
                 formatter,
                 "this replica can no longer be elected, because its Raft term {term} is the highest \
-                 possible: a faulty broker has inflated the term"
+                 possible. Only a faulty broker can raise the term that far"
             ),
             Self::MalformedAppend { from, entry } => write!(
                 formatter,

@@ -50,9 +50,9 @@ pub enum OpenError {
         known: u16,
     },
     /// The directory belongs to another group: it was moved or copied.
-    #[error("{}: this segment belongs to Raft group {found}, not to Raft group {expected}, so the directory \
-        was moved or mixed up. Stop the broker and put the right directory back. If it is lost, move this \
-        directory away to have the replica rebuilt", file.display())]
+    #[error("{}: this segment comes from another partition's log (it belongs to Raft group {found}, not to \
+        Raft group {expected}). Log directories were mixed up. Stop the broker and put the right directory \
+        back. If that directory is lost, move this one away, and the broker rebuilds the replica", file.display())]
     WrongGroup {
         file: PathBuf,
         /// The group whose log was being opened.
@@ -113,8 +113,7 @@ pub enum Damage {
     /// The log ends before the position known to have been fsynced, although none of its bytes is invalid. Data was
     /// zeroed or a segment is missing.
     #[error(
-        "the log ends here, although later data had been fsynced: the rest was zeroed, or the next segment is \
-         missing"
+        "the log ends too early: either the rest of the file was zeroed, or the next segment file is missing"
     )]
     Missing,
 }
@@ -179,7 +178,7 @@ pub struct AppendError {
 #[derive(Debug, thiserror::Error)]
 pub enum CompactionError {
     /// Only durable entries can be compacted.
-    #[error("cannot compact through entry {through}: the log is durable only through entry {}", durable.index)]
+    #[error("cannot compact the log up to entry {through}, because it is fsynced only up to entry {}", durable.index)]
     NotDurable {
         /// The entry through which the log was to be compacted.
         through: Index,
@@ -193,7 +192,8 @@ pub enum CompactionError {
     #[error("the compaction was cancelled")]
     Cancelled,
     /// The log was trimmed or reset while the job ran.
-    #[error("{}: the compaction was abandoned, because the start of the log or the whole log was deleted while it ran", file.display())]
+    #[error("{}: the compaction was abandoned, because this segment was deleted or replaced while the \
+        compaction ran", file.display())]
     Changed {
         /// The segment file that was removed or replaced.
         file: PathBuf,

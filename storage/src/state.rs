@@ -125,16 +125,18 @@ pub enum StateError {
     /// the record.
     #[error(
         "{}: damaged at byte {at}, in a record that was fsynced: {reason}. This file stores the broker's \
-         votes in Raft elections: restore the file, or start the broker while the other brokers form a \
-         majority, which rebuilds it. If neither is possible, see docs/recovery.md",
+         votes in Raft elections. If you have an intact copy, restore the file. Otherwise start this broker \
+         again while the other brokers form a majority, so that it can rebuild the file with their help. If \
+         neither is possible, see docs/recovery.md",
         file.display()
     )]
     Damaged { file: PathBuf, at: u64, reason: SlotError },
     /// The file was shortened, so the votes at its end are lost.
     #[error(
         "{}: the file was shortened, to {bytes} bytes. This file stores the broker's votes in Raft \
-         elections: restore the file, or start the broker while the other brokers form a majority, which \
-         rebuilds it. If neither is possible, see docs/recovery.md",
+         elections. If you have an intact copy, restore the file. Otherwise start this broker again while \
+         the other brokers form a majority, so that it can rebuild the file with their help. If neither is \
+         possible, see docs/recovery.md",
         file.display()
     )]
     Shortened {
@@ -152,8 +154,8 @@ pub enum StateError {
         known: u16,
     },
     /// The file belongs to another shard, so directories were mixed up.
-    #[error("{}: this file holds the Raft terms and votes of shard {found}, not of shard {expected}: the `shard-N` \
-     directories were mixed up. Give each of them its original name", file.display())]
+    #[error("{}: this file belongs in the directory `shard-{found}`, not in `shard-{expected}`. The \
+        `shard-N` directories were mixed up. Give each of them its original name", file.display())]
     WrongShard {
         file: PathBuf,
         /// The shard that was being opened.
@@ -375,7 +377,8 @@ impl<D: Disk> StateFile<D> {
             hard_state.term > before.term
                 || before.voted_for.is_none()
                 || before.voted_for == hard_state.voted_for,
-            "group {group}: the vote in term {} changes",
+            "internal error in Raft group {group}: the vote in term {} changes, but a broker may vote only \
+             once per term",
             before.term
         );
         state.hard_state = hard_state;

@@ -195,14 +195,14 @@ impl Engine {
                     }
                     PreallocatorEvent::NoRoom => match ballast::release_some(&kept_in) {
                         Ok(true) => tracing::warn!(
-                            "the disk is full: the broker released part of its emergency reserve, so that \
-                             topics can still be deleted. Free some disk space"
+                            "the disk is full: the broker released some of the space that it reserves for \
+                             emergencies, so that topics can still be deleted. Free some disk space"
                         ),
                         Ok(false) => {}
                         Err(error) => {
-                            tracing::warn!(%error, "the disk is full, and the broker failed to release its \
-                                emergency reserve, so it cannot store metadata changes such as a topic \
-                                deletion. Free some disk space")
+                            tracing::warn!(%error, "the disk is full, and the broker failed to release the \
+                                space that it reserves for emergencies. It cannot store metadata changes, \
+                                such as a topic deletion. Free some disk space")
                         }
                     },
                     PreallocatorEvent::Space(space) => {
@@ -410,8 +410,9 @@ fn log_space(space: DiskSpace) {
         DiskSpace::Low { free_bytes, reserve_bytes } => tracing::warn!(
             free_bytes,
             reserve_bytes,
-            "free disk space is below the reserve: this broker rejects new records, and other brokers take over \
-             as partition leaders. Delete files, or lower the topics' retention.bytes"
+            "the disk is almost full (free space is below the reserve): this broker rejects new records, and \
+             other brokers take over as partition leaders. Delete files, or lower the topics' \
+             retention.bytes"
         ),
     }
 }

@@ -163,7 +163,7 @@ impl<D: Disk> Executor<D> {
         let CompactionDone { group, result } = done;
         let running = self.compactions.running.as_mut().filter(|running| running.group == group);
         let Some(running) = running else {
-            panic!("received the result of a compaction that was not running")
+            panic!("internal error: received the result of a compaction that was not running")
         };
         if self.rounds.has_failed() {
             return;

@@ -63,8 +63,8 @@ impl<D: Disk> FileWork<D> {
         let Self { disk, footer, journal, repair, staging, placement, groups_dir, mut groups, files } = self;
         let journal = journal.map(JournalJob::run);
         if let Some(Err(error)) = footer.map(|footer| footer.run()) {
-            tracing::debug!(%error, "failed to write a full segment's index, so the next start reads the \
-                whole segment instead");
+            tracing::debug!(%error, "failed to write the index of a closed segment, so the broker must scan \
+                the whole segment at its next start");
         }
         let stored = staging.into_iter().filter_map(StagingJob::run).collect();
         let placed = placement.map(|(group, placement)| {

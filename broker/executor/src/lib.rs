@@ -495,8 +495,8 @@ impl<D: Disk> Executor<D> {
     /// and truncate it.
     fn write_floors(&mut self) {
         if let Err(error) = self.state.write_floors() {
-            tracing::debug!(%error, "failed to save the logs' fsynced positions, which crash recovery uses \
-                to detect lost data; retrying at the next flush");
+            tracing::debug!(%error, "failed to record how much of each log is fsynced. Crash recovery uses \
+                this record to detect lost data. The broker retries at the next flush");
         }
     }
 }

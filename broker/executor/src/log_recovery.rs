@@ -269,8 +269,8 @@ impl<D: Disk> Executor<D> {
                         Ok(membership) => membership,
                         Err(error) => {
                             let reason = format!(
-                                "failed to decode the Raft group's member list, which is stored at the start of \
-                                 the log: {error}"
+                                "failed to decode the list of replicas that is stored at the start of the \
+                                 log: {error}"
                             );
                             self.fail(group, FailureCause::Other, reason, outside, answers);
                             continue;
@@ -363,8 +363,8 @@ impl<D: Disk> OpenJob<D> {
             && !files.is_empty()
         {
             tracing::warn!(%group, ?files,
-                "moved aside files in the log's directory that do not belong to the log. The broker now \
-                 tries to open the log without them");
+                "a log failed to open, and its directory held files that do not belong to the log. The \
+                 broker moved those files aside and tries again");
             result = open();
         }
         for _ in 0..MENDED_MAX {
@@ -372,7 +372,7 @@ impl<D: Disk> OpenJob<D> {
             let Ok(Some(mended)) = repair_with_snapshot(&disk, &dir, group, committed) else { break };
             tracing::warn!(
                 %group, %error,
-                "dropped a corrupt part of the log ({mended}); nothing is lost, because the rest of the log \
+                "dropped a corrupt part of the log ({mended}). Nothing is lost, because the rest of the log \
                  holds the same information. Check the disk"
             );
             result = open();
@@ -408,8 +408,11 @@ impl ReplayBudget {
         self.entries = self.entries.saturating_sub(1);
         self.bytes = self.bytes.saturating_sub(payload.len() as u64);
         EntryInfo::decode(header, payload).map_err(|error| {
-            let id = header.id;
-            let reason = format!("entry {id} has a valid checksum but cannot be decoded: {error}");
+            let (index, term) = (header.id.index, header.id.term);
+            let reason = format!(
+                "log entry {index} of term {term} has a valid checksum but cannot be \
+                decoded: {error}"
+            );
             ReplayError::Broken(FailureCause::Other, reason)
         })
     }

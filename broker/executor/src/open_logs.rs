@@ -312,8 +312,8 @@ impl<D: Disk> Executor<D> {
                     let last = open.log.last();
                     tracing::warn!(
                         partition = self.logs.name_of(group), %last,
-                        "the log was truncated, and accepts no entries until there is disk space for a new \
-                         segment: free some disk space"
+                        "there is no disk space for the new segment that the log needs after a truncation, \
+                         so this replica cannot store new records. Free some disk space"
                     );
                     self.logs.needing_segment.insert(group);
                 }
@@ -321,7 +321,11 @@ impl<D: Disk> Executor<D> {
             }
             // The log still holds entries that Raft has dropped, so the replica must stay closed.
             Err(AppendError { last, source }) => {
-                let reason = format!("the log could not be truncated and ends at entry {last}: {source}");
+                let (index, term) = (last.index, last.term);
+                let reason = format!(
+                    "failed to truncate the log, which now ends at entry {index} of term \
+                    {term}: {source}"
+                );
                 let cause = match source.kind() {
                     io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof | io::ErrorKind::NotFound => {
                         FailureCause::Damage

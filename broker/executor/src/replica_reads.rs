@@ -36,7 +36,11 @@ impl Replicate {
 
     fn answer(&self, up_to: Index, bytes: u64, outcome: ReplicateOutcome) -> Event<Payload> {
         let Self { group, to, from, message: Message::Append { term, .. }, .. } = *self else {
-            panic!("entries must be sent in an Append message: {:?}", self.message)
+            panic!(
+                "internal error: log entries must be replicated in a Raft Append message, but the message \
+                is {:?}",
+                self.message
+            )
         };
         Event::Replicated { group, replicated: Replicated { to, term, from, up_to, bytes, outcome } }
     }
@@ -66,8 +70,8 @@ impl OffsetSearch {
         let Self { by, from, up_to, .. } = self;
         if log.next_offset() < up_to {
             let why = FetchError::Storage(
-                "the read failed because the replica discarded its log during \
-                 the request, in order to copy the leader's log: retry"
+                "the read was interrupted, because this replica began to replace its log with a copy of the \
+                 leader's log. Retry the request"
                     .to_owned(),
             );
             return Ok(OutReply::Shard(Reply::Offset(Err(why))));

@@ -54,14 +54,18 @@ impl<D: Disk> Resharding<'_, D> {
         let old_shards = self.gather()?;
         let obstacle = if old_shards.state.deletions_through == GROUPS_UNKNOWN {
             // Every new shard would inherit the unknown groups, and shard 0 cannot start in that state.
-            "this broker lost the file with its Raft terms and votes, and has not yet rebuilt it with the other \
-             brokers' help"
+            "this broker must first rebuild its lost file of Raft election votes"
         } else {
             match self.stage(&old_shards, wanted) {
                 Ok(generations) => {
                     promise(generations.clone(), old_shards.state.recorded)?;
                     settle(self.disk, self.data_dir, &generations)?;
-                    tracing::info!(before, shards = wanted, "the number of shards has changed");
+                    tracing::info!(
+                        before,
+                        shards = wanted,
+                        "the number of shards has changed to the new \
+                        --shards value (the number of partition threads)"
+                    );
                     return Ok(wanted);
                 }
                 // Only a running broker can free disk space.

@@ -79,8 +79,8 @@ pub enum RestoreError {
     #[error(transparent)]
     Identity(#[from] IdentityError),
     /// The directories belong to different clusters, or two belong to the same node.
-    #[error("{} belongs to a different cluster than the directories listed before it, or to the same broker as one of \
-     them: list exactly one copy of each broker of one cluster", .0.display())]
+    #[error("{} conflicts with a directory listed before it. Either the two come from different clusters, or \
+        both are copies of the same broker. List one directory per broker, all from one cluster", .0.display())]
     MismatchedDirectory(PathBuf),
     /// None of the backups has readable cluster metadata, which is needed to map logs to partitions.
     #[error(
@@ -88,7 +88,7 @@ pub enum RestoreError {
     )]
     NoMetadata,
     /// A backup's write-ahead journal is unreadable, has a newer format, or belongs to another data directory.
-    #[error("failed to read the write-ahead journals in {}, which hold that broker's most recent records: {error}", directory.display())]
+    #[error("failed to read the most recent records from the write-ahead journals in {}: {error}", directory.display())]
     Journal { directory: PathBuf, error: io::Error },
     /// The output already exists. A restore never overwrites anything.
     #[error("{} already exists: remove it, or restore to another place", .0.display())]

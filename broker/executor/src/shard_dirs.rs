@@ -19,8 +19,8 @@ use std::path::{Path, PathBuf};
 pub enum ShardDirsError {
     /// The directory was written with a different number of shards than its identity file records.
     #[error(
-        "{data_dir} has {found} `shard-N` subdirectories, but the broker expected {configured}. Undo any \
-         manual change to those subdirectories. If there was none, start the broker once with --shards \
+        "{data_dir} has {found} `shard-N` subdirectories, but the broker expected {configured}. If you added \
+         or removed such a subdirectory, undo that change. Otherwise start the broker once with --shards \
          {found}"
     )]
     Count {
@@ -32,30 +32,31 @@ pub enum ShardDirsError {
     },
     /// A Raft group's vote is stored in the file of a shard that does not own that group.
     #[error(
-        "{file} does not match the data directory's `identity` file, so one of them is an old copy (they \
-         assign Raft group {group} to different shards). Restore the latest version of both files"
+        "{file} and the data directory's `identity` file disagree about which `shard-N` subdirectory a \
+         partition (Raft group {group}) belongs to. One of the two files is an old copy. Restore the latest \
+         version of both files"
     )]
     Misplaced { file: PathBuf, group: GroupId },
     /// A shard's file of Raft terms and votes is missing.
     #[error(
         "{file} is missing. It stores this broker's votes in Raft elections, so the broker cannot run \
-         without it: restore the file. If it is lost, start the broker while the other brokers form a \
-         majority, and it rebuilds the file with their help"
+         without it. If you have a copy, restore the file. Otherwise start this broker again while the other \
+         brokers form a majority. It then rebuilds the file with their help"
     )]
     Missing { file: PathBuf },
     /// A shard's file of Raft terms and votes is missing, and so are all logs. The broker may have been given the wrong
     /// directory, so it does not try to rebuild the file from its peers.
     #[error(
-        "{file} is missing, and so are all logs: this data directory has been emptied. Restore its \
-         contents. If they are lost, run `raftline cluster replace NODE`. Only if that succeeds, empty the \
-         directory completely and start this broker with --join"
+        "{file} is missing, and so are all logs: this data directory has been emptied. Restore its contents. \
+         If they are lost, run `raftline cluster replace NODE`. After that command succeeds, delete the \
+         directory's remaining files and start this broker with --join"
     )]
     Emptied { file: PathBuf },
     /// A shard's floors file, which records how far each log was fsynced, is missing or corrupt.
     #[error(
-        "{file} is {what}. The broker needs this file to detect missing log data. Restore the file, or start the \
-         broker while the other brokers form a majority, and it rebuilds the file with their help. If there are no \
-         other brokers, see `raftline cluster restore`"
+        "{file} is {what}. The broker needs this file to detect missing log data. Restore the file. If you \
+         have no copy, start this broker again while the other brokers form a majority. It then rebuilds the \
+         file with their help. In a single-broker cluster, see `raftline cluster restore`"
     )]
     Floors {
         file: PathBuf,
@@ -64,17 +65,17 @@ pub enum ShardDirsError {
     },
     /// A part of the directory was replaced by a copy.
     #[error(
-        "{file} is a copy, but the rest of the directory is not. Data that the broker acknowledged after \
-         the copy was made is missing. Put the original back. If the broker was stopped when the copy was \
-         made, and was never started since, the copy can be adopted"
+        "{file} is a copy, unlike the rest of the data directory. Any data that the broker acknowledged \
+         after the copy was made is missing. Put the original back. If the copy was made while the broker \
+         was stopped, and the broker has not run since, the copy can be adopted"
     )]
     Copied { file: PathBuf },
     /// A shard's file of Raft terms and votes is an old copy: it has been opened fewer times than the identity file
     /// records.
     #[error(
-        "{file} is an old copy (it was opened {found} times, the current file {promised} times), so it \
-         lacks this broker's recent votes in Raft elections: put the right file back. If that is lost, run \
-         `raftline cluster replace NODE`, and empty the data directory only if that succeeds"
+        "{file} is an old copy (version {found}, but the broker last used version {promised}), so it lacks \
+         this broker's recent votes in Raft elections. Put the latest file back. If that file is lost, run \
+         `raftline cluster replace NODE`. After that command succeeds, empty the data directory"
     )]
     Older {
         file: PathBuf,
@@ -86,7 +87,7 @@ pub enum ShardDirsError {
     #[error(transparent)]
     State(#[from] StateError),
     /// The directory cannot be listed, or a subdirectory cannot be removed or renamed.
-    #[error("the data directory cannot be listed or changed: {0}")]
+    #[error("failed to read or modify the data directory: {0}")]
     Io(#[from] io::Error),
 }
 
@@ -219,9 +220,9 @@ pub(crate) fn torn_logs<D: Disk>(replayed: Replayed, state: &StateFile<D>) -> BT
     let Replayed { is_torn, missing_groups: mut homeless, .. } = replayed;
     homeless.retain(|group| state.get(*group).floor > Position::ZERO);
     if !homeless.is_empty() {
-        tracing::warn!(groups = ?homeless, "the log directories of some replicas are missing, so the \
-            latest writes to them could not be recovered from the write-ahead journal. After a power cut, \
-            putting the directories back does not bring those writes back on this broker");
+        tracing::warn!(groups = ?homeless, "the log directories of some replicas are missing, so the broker \
+            could not replay their latest writes from its write-ahead journal. If the broker stopped because \
+            of a power cut, it has lost its copy of those writes, even if you restore the directories");
     }
     state.groups().map(|(group, _)| group).filter(|_| is_torn).collect()
 }

@@ -29,9 +29,9 @@ impl Identity {
         let written = std::fs::File::create(&file)
             .and_then(|mut marker| marker.write_all(reason.as_bytes()).and_then(|()| marker.sync_all()));
         if let Err(error) = written {
-            tracing::warn!(file = %file.display(), %error, "this broker created a second cluster by \
-                mistake, and failed to mark its data directory as unusable. Do not restart the broker on \
-                this directory: it could serve clients from the wrong cluster");
+            tracing::warn!(file = %file.display(), %error, "this broker created a new cluster instead of \
+                joining the existing one. It then failed to mark its data directory as unusable. Do not \
+                restart the broker on this directory, because it could serve clients from the wrong cluster");
         }
         IdentityError::SecondCluster { file, reason }
     }

@@ -21,9 +21,9 @@ pub enum IdentityError {
     },
     /// The directory was emptied or moved while the broker was running.
     #[error(
-        "the identity file of the data directory {} disappeared while the broker was running. If the directory \
-         was moved, put it back. If it is lost, run `raftline cluster replace NODE`, and start this broker with an \
-         empty directory and --join",
+        "the data directory {} was moved or emptied (its `identity` file disappeared while the broker was \
+         running). If the directory was moved, put it back. If its data is lost, run `raftline cluster \
+         replace NODE`, then start this broker with an empty directory and --join",
         directory.display()
     )]
     Gone { directory: PathBuf },
@@ -43,9 +43,8 @@ pub enum IdentityError {
     OtherClusterName { directory: PathBuf, found: String, configured: String },
     /// The metadata belongs to a different cluster with the same name.
     #[error(
-        "this broker's data belongs to cluster {known}, but its metadata log belongs to cluster {found}: \
-         the data directory contains files or a backup of another cluster. Stop the broker and restore the \
-         correct data directory"
+        "the data directory mixes files of two clusters. It belongs to cluster {known}, but its metadata log \
+         belongs to cluster {found}. Stop the broker and restore the correct data directory"
     )]
     OtherCluster {
         /// The id in the identity file.
@@ -55,9 +54,10 @@ pub enum IdentityError {
     },
     /// The directory has data but no identity file.
     #[error(
-        "the data directory {} has data (`{entry}`) but no identity file, so its owner is unknown. For a \
-         new broker, choose an empty directory. Otherwise restore `{file}` from a backup made since the \
-         broker's last start, and start with --adopt-copy-token",
+        "the data directory {} has data (`{entry}`) but no identity file, which records the broker and \
+         cluster that own the data. For a new broker, choose an empty directory. For an existing broker, \
+         restore the file `{file}` from a backup made since the broker's last start, then start with \
+         --adopt-copy-token",
         directory.display(),
         file = file::NAME
     )]
@@ -68,9 +68,10 @@ pub enum IdentityError {
     },
     /// The identity file is corrupt.
     #[error(
-        "the identity file {} is damaged ({reason}): restore a copy made since the broker's last start, and \
-         accept that copy with --adopt-copy-token. If you have no such copy, empty the data directory, and run \
-         `raftline cluster replace NODE`",
+        "the identity file {} is damaged ({reason}). It records the broker and cluster that own the data \
+         directory. Restore it from a backup made since the broker's last start, then start with \
+         --adopt-copy-token. If you have no such backup, run `raftline cluster replace NODE`. After that \
+         command succeeds, empty the data directory",
         path.display()
     )]
     Damaged { path: PathBuf, reason: String },
@@ -111,8 +112,8 @@ pub enum IdentityError {
     /// The directory is a copy.
     #[error(
         "the data directory {} is a copy, not the original that the broker last ran on. It lacks any data \
-         that the broker acknowledged after the copy was made: put the original back. If the broker was \
-         stopped when the copy was made, and the original was never started since, the copy can be adopted",
+         that the broker acknowledged after the copy was made, so put the original back. If the copy was \
+         made while the broker was stopped, and the broker has not run since, the copy can be adopted",
         directory.display()
     )]
     Copied { directory: PathBuf },
@@ -130,9 +131,9 @@ pub enum IdentityError {
     },
     /// A copy overwrote the directory's files in place, or a part of the directory is missing.
     #[error(
-        "the data directory {} was overwritten by a copy or is incomplete (its file `{note}` is {what}), so \
-         acknowledged data may be missing: put the right one back. If the broker was stopped when the copy \
-         was made, and was never started since, the copy can be adopted",
+        "the data directory {} was overwritten by a copy or is incomplete (its file `{note}` is {what}). \
+         Acknowledged data may be missing, so put the original directory back. If this is a copy that was \
+         made while the broker was stopped, and the broker has not run since, the copy can be adopted",
         directory.display(),
         note = rollback_marker::NAME
     )]

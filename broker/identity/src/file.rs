@@ -343,14 +343,14 @@ fn decode(bytes: &[u8]) -> Result<(IdentityRecord, Option<FileId>), DecodeError>
         let node: u32 = node.parse().map_err(|_| damaged("another broker's id is not a number"))?;
         let mut parts = last.split(' ');
         let number = parts.next().and_then(|part| part.parse().ok());
-        let number = number.ok_or_else(|| damaged("another broker's start count is not a number"))?;
+        let number =
+            number.ok_or_else(|| damaged("its entry for another broker has an invalid restart count"))?;
         let boot = parts.next().and_then(|part| u64::from_str_radix(part, 16).ok());
-        let boot = boot
-            .map(BootId)
-            .ok_or_else(|| damaged("the record of another broker's last start has no boot id"))?;
+        let boot =
+            boot.map(BootId).ok_or_else(|| damaged("its entry for another broker has no valid boot id"))?;
         let recorded = parts.next().map_or(Ok(0), str::parse);
-        let recorded = recorded
-            .map_err(|_| damaged("another broker's count of saved Raft state changes is not a number"))?;
+        let recorded =
+            recorded.map_err(|_| damaged("its entry for another broker has an invalid update count"))?;
         Ok((NodeId(node), StartStamp { number, boot, recorded }))
     });
     let cluster_id = match layout.cluster_id {

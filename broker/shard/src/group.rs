@@ -263,14 +263,20 @@ impl Group {
         let memberships = core::mem::take(&mut replayed.memberships);
         let expected = replayed.last.unwrap_or(found.start.previous);
         if expected != found.last {
-            return Err(ReplayError::Wrong("the replayed entries do not end at the log's last entry"));
+            return Err(ReplayError::Wrong(
+                "while the log was being loaded, the last entry read was not the \
+                log's last entry",
+            ));
         }
         if replayed.last.is_none() {
             self.tail.begin(found.start);
         } else if (self.tail.start().previous.index, self.tail.start().offset)
             != (found.start.previous.index, found.start.offset)
         {
-            return Err(ReplayError::Wrong("the replayed entries do not begin at the log's start"));
+            return Err(ReplayError::Wrong(
+                "while the log was being loaded, the first entry read was not the \
+                log's first entry",
+            ));
         }
         self.tail.trimmed(found.start);
         Ok(memberships)

@@ -85,7 +85,7 @@ impl Replica {
         }
         let belongs = entries.iter().all(|entry| self.kind.accepts(&entry.body));
         let foreign = ShardAlarm::Unexpected(
-            "another broker sent a log entry of a type that this Raft group cannot contain",
+            "another broker sent a log entry of a type that is not valid in this replica's log",
         );
         let checked =
             if belongs { self.group.check_entries(&entries, payload.is_some()) } else { Err(foreign) };

@@ -254,7 +254,8 @@ pub fn check_config_combination(
                      higher value cannot be guaranteed"
                 ),
                 Durability::Leader | Durability::None => format!(
-                    "with {}={}, acks=all waits for the leader only: first set that config to quorum",
+                    "with {}={}, acks=all waits for the leader only. To require more replicas, first set \
+                     that config to quorum",
                     RAFTLINE_DURABILITY.name,
                     durability_name(durability)
                 ),

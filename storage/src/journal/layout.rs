@@ -191,9 +191,9 @@ impl JournalContent {
         for half in 0..2 {
             let Some(header) = LapHeader::read(file, half, path)? else { continue };
             if owner.is_some_and(|owner| owner != header.owner) {
-                let text = "this write-ahead journal belongs to another data directory. Put the right one \
-                     back, or remove this one: replicas that then lack entries are taken offline and \
-                     repaired automatically";
+                let text = "this write-ahead journal belongs to another data directory. Put the original \
+                    journal back. If it is lost, delete this file. Any replica that then lacks entries is \
+                    taken offline and repaired automatically";
                 return Err(io::Error::new(io::ErrorKind::InvalidData, text));
             }
             if content.read_lap(file, header)? && header.file_bytes() == len {

@@ -80,7 +80,7 @@ pub(super) enum StateChange {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SlotError {
     /// The slot contains only zeros.
-    #[error("never written")]
+    #[error("the record contains only zeros")]
     Empty,
     /// The slot's checksum does not match.
     #[error("checksum mismatch: {stored:08x} stored, {computed:08x} computed")]
@@ -91,7 +91,7 @@ pub enum SlotError {
         computed: u32,
     },
     /// The slot is not from a state file.
-    #[error("magic {found:#x}")]
+    #[error("wrong magic number {found:#x}")]
     Magic {
         /// The value in the magic field.
         found: u32,
@@ -107,7 +107,7 @@ pub enum SlotError {
         found: u64,
     },
     /// A record from another file, after a lost or misdirected write.
-    #[error("the record belongs to generation {found} of the file, not to generation {expected}")]
+    #[error("the record was written for version {found} of this file, but the file is at version {expected}")]
     Generation {
         /// How often the file of Raft terms and votes has been opened (its generation), according to its header.
         expected: u32,

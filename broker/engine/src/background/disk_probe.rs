@@ -47,7 +47,7 @@ impl DiskProbe {
                     busy.begin_probe(now);
                     // An error also shows that the disk responds.
                     if let Err(error) = probe(&path, &mut file) {
-                        tracing::debug!(%error, "the periodic test of whether the disk responds has failed");
+                        tracing::debug!(%error, "the periodic disk health check failed");
                     }
                     busy.end_probe(clock.monotonic());
                 }

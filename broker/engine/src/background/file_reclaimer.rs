@@ -68,8 +68,8 @@ impl FileReclaimer {
                     if let Err(error) = queue.step(&self.disk, now) {
                         // The kernel reports the error only once, so the log's next fsync of that directory would
                         // wrongly succeed.
-                        tracing::error!(%error, "a sync failed: the broker stops at once, because recent \
-                             changes may not be on the disk. Check the disk");
+                        tracing::error!(%error, "an fsync failed: the broker stops at once, because recent \
+                            changes may not be on the disk. Check the disk");
                         std::process::abort();
                     }
                     let ended = self.clock.monotonic();

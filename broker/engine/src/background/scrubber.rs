@@ -92,8 +92,8 @@ fn scrub_step<D: Disk>(
                 bytes_left = bytes_left.saturating_sub(seen.bytes);
             }
             Err(error) => {
-                tracing::debug!(%error, "the background check of stored checksums is postponed: failed to \
-                     list a directory");
+                tracing::debug!(%error, "failed to list a directory, so the background check for corrupt log \
+                    files is postponed");
                 return ControlFlow::Break(());
             }
         }

@@ -71,8 +71,8 @@ impl HeartbeatSender {
         if let Err(TrySendError::Full(news)) = self.0.try_send(news) {
             tracing::warn!(
                 ?news,
-                "this broker is processing heartbeats too slowly, and skipped a status update. If this \
-                 repeats, check whether the broker is short of CPU time"
+                "this broker's heartbeat task is overloaded and dropped an event, so its view of broker \
+                 health may be outdated. If this repeats, check the broker's CPU load"
             );
         }
     }
@@ -277,7 +277,7 @@ impl<S: PeerSender> HeartbeatThread<S> {
             LivenessChange::Condition(Condition { stuck, full, slow, clock_off, .. }) => {
                 let ills = [
                     (!stuck.is_empty())
-                        .then_some("some of its partition threads (shards) or their disk are stalled"),
+                        .then_some("its disk or some of the threads that serve its partitions are stalled"),
                     full.then_some("its disk is full"),
                     slow.then_some("its disk is slow"),
                     clock_off.then_some("its clock jumped or differs from the other brokers' clocks"),
@@ -302,12 +302,15 @@ fn log_own(before: &Condition, now: &Condition) {
     }
     match (before.clock_off, now.clock_off) {
         (false, true) => tracing::error!(
-            "time-based retention is paused: this broker's wall clock jumped, or differs from the other brokers' \
-             by more than a minute. Correct the clock. Retention resumes once the clock has agreed with the other \
-             brokers' clocks for a minute. If the cluster has fewer than three brokers, also run: raftline cluster \
-             trust-clock NODE"
+            "time-based retention is paused: this broker's wall clock jumped, or differs from the other \
+             brokers' by more than a minute. Correct the clock. Retention resumes after the clocks have \
+             agreed for a minute. In a cluster of fewer than three brokers, you must also run `raftline \
+             cluster trust-clock NODE`"
         ),
-        (true, false) => tracing::info!("this broker's wall clock is trusted again"),
+        (true, false) => tracing::info!(
+            "this broker's wall clock is trusted again, so time-based retention \
+            resumes"
+        ),
         (false, false) | (true, true) => {}
     }
 }

@@ -425,7 +425,7 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
     fn sync_failed(&mut self, error: &io::Error) {
         tracing::error!(
             %error,
-            "a sync failed: the broker stops at once because the disk's contents are unknown. Check the \
+            "an fsync failed: the broker stops at once because the disk's contents are unknown. Check the \
              disk. After a restart, the broker rereads its logs and fetches missing entries from the other \
              brokers"
         );
@@ -537,7 +537,8 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
     fn group_readmitted(&mut self, group: GroupId) {
         tracing::info!(
             partition = self.links.view.name_of(group),
-            "replica readmitted: it is back online, now that this broker has rebuilt its lost Raft state"
+            "replica readmitted: the replica is back online. It was offline while this broker rebuilt its \
+             lost record of Raft election votes"
         );
         self.links.view.set_repaired(group);
     }

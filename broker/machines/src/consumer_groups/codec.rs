@@ -147,21 +147,36 @@ impl From<CursorError> for RecordError {
 impl fmt::Display for RecordError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Malformed(error) => write!(formatter, "a group record is malformed: {error}"),
+            Self::Malformed(error) => {
+                write!(formatter, "a stored consumer group record is malformed: {error}")
+            }
             Self::Kind { found } => {
-                write!(formatter, "a group record has the unknown kind {found}: run a newer Raftline")
+                write!(
+                    formatter,
+                    "a stored consumer group record has the unknown kind {found}: run a newer \
+                    Raftline"
+                )
             }
             Self::Version { found } => {
-                write!(formatter, "a group record has the unknown version {found}: run a newer Raftline")
+                write!(
+                    formatter,
+                    "a stored consumer group record has the unknown version {found}: run a \
+                    newer Raftline"
+                )
             }
-            Self::Tag { found } => write!(formatter, "a group record has the unknown tag {found}"),
+            Self::Tag { found } => write!(
+                formatter,
+                "a stored consumer group record is malformed (unknown \
+                tag {found})"
+            ),
             Self::Number { found } => {
-                write!(formatter, "a group record contains the out-of-range number {found}")
+                write!(formatter, "a stored consumer group record contains the out-of-range number {found}")
             }
             Self::NoTopicName { id } => {
                 write!(
                     formatter,
-                    "a group record has no name for topic {id:032x}: it was not written by Raftline"
+                    "a stored consumer group record has a topic id ({id:032x}) without a topic name, so \
+                     Raftline did not write that record"
                 )
             }
         }

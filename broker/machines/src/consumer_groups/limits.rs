@@ -205,7 +205,7 @@ pub const REBALANCE_TIMEOUT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
 const _: () = assert!(
     2 * GROUP_BYTES_MAX + (1 << 20) < raftline_proto::limits::ENTRY_PAYLOAD_BYTES_MAX as usize,
-    "a group's record must fit in an entry"
+    "the largest consumer group record must fit in one log entry"
 );
 const _: () = assert!(MEMBER_BYTES_MAX <= GROUP_BYTES_MAX);
 const _: () = assert!(

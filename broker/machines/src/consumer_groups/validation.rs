@@ -110,9 +110,11 @@ fn check_consumer(beat: &ConsumerHeartbeat) -> Result<(), GroupError> {
     match beat.member_epoch {
         0 => check_consumer_join(beat),
         _ if beat.member_id.is_empty() => Err(GroupError::InvalidRequest("the member id is empty".into())),
-        -2 if beat.instance_id.is_none() => {
-            Err(GroupError::InvalidRequest("member epoch -2 requires an instance id".into()))
-        }
+        -2 if beat.instance_id.is_none() => Err(GroupError::InvalidRequest(
+            "member epoch -2 (a static member leaving temporarily) requires \
+                an instance id"
+                .into(),
+        )),
         epoch if epoch < -2 => Err(GroupError::InvalidRequest("the member epoch is less than -2".into())),
         _ => Ok(()),
     }
@@ -145,7 +147,11 @@ fn check_subscription(beat: &ConsumerHeartbeat) -> Result<(), GroupError> {
         return Err(GroupError::InvalidRequest("a member owns partitions of more than 12000 topics".into()));
     }
     if owned.clone().any(|(_, partitions)| partitions.len() > ASSIGNED_PARTITIONS_MAX) {
-        return Err(GroupError::InvalidRequest("a member owns more partitions than a topic may have".into()));
+        return Err(GroupError::InvalidRequest(
+            "a member claims to own more partitions of one topic than any \
+            topic can have"
+                .into(),
+        ));
     }
     let mut names = subscribed.chain(owned.map(|(name, _)| name));
     if names.any(|name| name.len() > TOPIC_NAME_BYTES_MAX) {

@@ -224,8 +224,10 @@ impl<M: Machine> Runtime<M> {
             Some(_) => SETTLE_PAUSE,
             None => (took * 2).clamp(RETRY_PAUSE_MAX, RETRY_PAUSE_MAX * 5),
         };
-        actions
-            .push(Action::Report(RuntimeEvent::Reloads("compaction removed records before they were read")));
+        actions.push(Action::Report(RuntimeEvent::Reloads(
+            "log compaction removed records that it had not read \
+                yet",
+        )));
         self.clear(now, actions);
         self.feed.step = FeedStep::Paused(now.monotonic + pause);
     }

@@ -72,9 +72,12 @@ impl<M: Machine> Runtime<M> {
                 Abort::DiskFull,
                 format!("the disk is full: {free_bytes} bytes are free, and {reserve_bytes} must stay free"),
             ),
-            Err(ProduceError::Busy) => {
-                (Abort::Rejected, "too many writes are queued, or the leadership is being transferred".into())
-            }
+            Err(ProduceError::Busy) => (
+                Abort::Rejected,
+                "too many writes are queued, or the partition's leadership is moving to \
+                    another broker"
+                    .into(),
+            ),
             Err(ProduceError::TooLarge { batch_bytes, bytes_max }) => (
                 Abort::Rejected,
                 format!("a batch of {batch_bytes} bytes exceeds the topic's limit of {bytes_max}"),

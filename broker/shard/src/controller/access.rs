@@ -75,7 +75,7 @@ fn check_credential(
 fn check_quota(entity: &QuotaEntity, kind: QuotaKind) -> Result<(), String> {
     let is_client = entity.user.is_some() || entity.client_id.is_some();
     if is_client == entity.ip.is_some() {
-        return Err("a quota applies to a user, a client id, both, or an ip alone".into());
+        return Err("a quota must name either an ip address alone, or a user, a client id or both".into());
     }
     match (kind, is_client) {
         (QuotaKind::Connections, true) => {

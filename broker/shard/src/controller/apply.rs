@@ -84,7 +84,7 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), &
             image.topics.insert(Arc::new(configured));
         }
         MetadataRecord::PartitionsAdded { id, partitions } => {
-            let topic = image.topics.get(*id).ok_or("the topic to add partitions to does not exist")?;
+            let topic = image.topics.get(*id).ok_or("it adds partitions to a topic that does not exist")?;
             let mut grown = TopicImage::clone(topic);
             take_groups(image, partitions)?;
             grown.partitions.extend(partitions.iter().cloned());
@@ -92,7 +92,7 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), &
         }
         MetadataRecord::PartitionPlaced { id, index, partition } => {
             let topic =
-                image.topics.get(*id).ok_or("the topic of the partition to reassign does not exist")?;
+                image.topics.get(*id).ok_or("it reassigns a partition of a topic that does not exist")?;
             let mut placed = TopicImage::clone(topic);
             place_partition(&mut placed, *index, partition)?;
             image.topics.insert(Arc::new(placed));
@@ -102,7 +102,7 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), &
                 image
                     .topics
                     .get(*id)
-                    .ok_or("the topic whose preferred leaders are to be pinned does not exist")?,
+                    .ok_or("it pins the preferred leaders of a topic that does not exist")?,
             );
             match is_pinned {
                 true => topic.pinned.extend(partitions),
@@ -120,7 +120,7 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), &
             image.feature_level = *level;
         }
         MetadataRecord::Groups { .. } => {
-            return Err("a record that is only valid in a metadata snapshot appears outside one");
+            return Err("the record is valid only inside a metadata snapshot");
         }
         MetadataRecord::ProducerIds { next } => {
             if *next < image.next_producer {
@@ -138,7 +138,7 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), &
         }
         MetadataRecord::SubjectConfigured { subject, configs } => image.schemas.configure(subject, configs),
         MetadataRecord::SchemaIds { .. } => {
-            return Err("a record that is only valid in a metadata snapshot appears outside one");
+            return Err("the record is valid only inside a metadata snapshot");
         }
     }
     Ok(())

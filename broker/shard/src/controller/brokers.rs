@@ -92,7 +92,8 @@ pub(super) fn remove(
         Some(broker) if broker.incarnation == incarnation => {}
         Some(broker) => {
             return refuse(format!(
-                "the broker's data directory has the disk id {}, not {incarnation}: check the disk id",
+                "the request names disk id {incarnation}, but the broker's data directory has the disk id \
+                 {}. Check the disk id",
                 broker.incarnation
             ));
         }
@@ -103,8 +104,9 @@ pub(super) fn remove(
     let held = image.topics.replicas_on(node);
     if is_lost && alive.contains(&node) {
         return refuse(format!(
-            "it answers, or did a moment ago, so its data directory is not considered lost. To retire a running \
-             broker, run `raftline cluster remove {node}`. To discard its data instead, stop it first"
+            "it answers, or did a moment ago, and only a broker that is down can be replaced. To retire a \
+             running broker, run `raftline cluster remove {node}`. To discard its data instead, stop the \
+             broker and try again"
         ));
     }
     if !is_lost && held > 0 {
@@ -123,8 +125,8 @@ pub(super) fn remove(
     if is_lost {
         if is_voter && voting.len() == 2 {
             return refuse(
-                "only two brokers vote on metadata changes, so there is no majority without this broker: put its \
-                 data directory back"
+                "it is one of only two brokers that vote on metadata changes, so the other one alone is no \
+                 majority. Restore this broker's data directory instead"
                     .to_string(),
             );
         }
@@ -140,8 +142,8 @@ pub(super) fn remove(
             after.iter().filter(|node| !alive.contains(node)).map(NodeId::to_string).collect();
         if down.len() * 2 >= after.len() {
             return refuse(format!(
-                "without this broker, too few of the brokers that vote on metadata changes would be up for \
-                 a majority: first start, remove or replace broker {}",
+                "the metadata quorum would lose its majority, because too many of the remaining voters are \
+                 down. First start, remove or replace broker {}",
                 down.join(", ")
             ));
         }
@@ -173,7 +175,7 @@ pub(super) fn set_voter_count(situation: Situation<'_>, wanted: u32) -> Plan {
         let why = match image.feature_level < MOVES_LEVEL {
             true => upgrade_hint(MOVES_LEVEL, image.feature_level),
             false => format!(
-                "an odd number is needed, no larger than the number of brokers ({}), and at most {max}",
+                "an odd number from 1 to {max} is needed (the cluster has {} brokers)",
                 image.brokers.len()
             ),
         };

@@ -51,8 +51,8 @@ pub(super) fn raise(situation: Situation<'_>, asked: u32) -> Plan {
     let level = if asked == 0 { newest.max(now) } else { asked };
     if level < now {
         let why = format!(
-            "the cluster is at feature level {now} and cannot be downgraded: brokers at level {level} could not \
-             read its data"
+            "the cluster is at feature level {now} and cannot be downgraded, because brokers that support \
+             only level {level} could not read its data"
         );
         return Err(cannot_change(&why));
     }
@@ -62,7 +62,8 @@ pub(super) fn raise(situation: Situation<'_>, asked: u32) -> Plan {
         let who =
             if behind.is_empty() { "the controller".into() } else { format!("broker {}", behind.join(", ")) };
         let why = format!(
-            "the highest feature level supported by {who} is {newest}: run a newer raftlined there, then try again"
+            "the highest feature level supported by {who} is {newest}, so run a newer raftlined there, then \
+             try again"
         );
         return Err(cannot_change(&why));
     }

@@ -37,7 +37,8 @@ pub const GROUPS: InternalTopic = InternalTopic {
     cleanup_policy: "compact",
     suggested: &[],
     contents: "the offsets of consumer groups",
-    deletion_error: "it stores all committed offsets; delete consumer groups or their offsets instead",
+    deletion_error: "it stores all committed offsets and cannot be deleted. Delete consumer groups or their \
+        offsets instead",
     creation_error: "the brokers create it automatically when a client first uses a consumer group",
 };
 
@@ -48,8 +49,9 @@ pub const AUDIT: InternalTopic = InternalTopic {
     cleanup_policy: "delete",
     suggested: &[("retention.ms", "7776000000")],
     contents: "the audit log",
-    deletion_error: "it stores the audit log; set its retention.ms instead",
-    creation_error: "the brokers create it automatically when one is started with --audit true",
+    deletion_error: "it stores the audit log and cannot be deleted. To remove old events, set its \
+        retention.ms instead",
+    creation_error: "the brokers create it automatically when any broker is started with --audit true",
 };
 
 /// The list of all internal topics.

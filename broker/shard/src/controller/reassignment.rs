@@ -37,7 +37,8 @@ pub(super) fn place(
     }
     if let Some(UnsafeRecovery { survivor: Some(node), .. }) = partition.recovery() {
         let why = format!(
-            "{name}/{index} is being recovered on broker {node}: try again once that broker is its leader"
+            "{name}/{index} is being recovered on broker {node}. Try again once that broker leads the \
+             partition"
         );
         return Err(ControllerError::InvalidAssignment { why });
     }
@@ -46,10 +47,9 @@ pub(super) fn place(
             Some(_) if is_paused(partition) => partition.replicas.clone(),
             Some(changes) if !changes.returning.is_empty() => {
                 let why = format!(
-                    "the reassignment of {name}/{index} cannot be cancelled: a replica is being rebuilt or \
-                     waits for its broker to return, so cancelling would leave the partition with one copy \
-                     fewer. Instead, move the partition to other brokers (raftline partition move \
-                     --replicas)"
+                    "the reassignment of {name}/{index} cannot be cancelled, because the partition would be \
+                     left with one copy fewer. One of its replicas is being rebuilt or is waiting for its \
+                     broker to return. To use other brokers, run `raftline partition move --replicas`"
                 );
                 return Err(ControllerError::InvalidAssignment { why });
             }
@@ -64,8 +64,8 @@ pub(super) fn place(
     let changes = changes_of(partition);
     if let Some(node) = wanted.iter().find(|node| changes.lost.contains(node)) {
         let why = format!(
-            "broker {node} has lost its replica of this partition, and cannot get a new one until the lost \
-             replica is removed from the Raft group: try again in a moment"
+            "broker {node} has lost its replica of this partition. It can get a new one only after the \
+             cluster has removed the lost replica. Try again in a moment"
         );
         return Err(refused(why));
     }
@@ -108,8 +108,8 @@ fn witnesses(
         }
         if !wanted.contains(&node) || partition.replicas.contains(&node) || former.contains(&node) {
             return Err(format!(
-                "broker {node} cannot be a witness (a replica that votes but stores no records): choose a broker \
-                 that has never had the partition's records"
+                "broker {node} cannot be a witness (a replica that votes but stores no records). Choose a \
+                 broker that is in the new replica list and has never had the partition's records"
             ));
         }
         witnesses.push(node);
@@ -123,8 +123,9 @@ fn witnesses(
     };
     if let Some(node) = wanted.iter().find(is_unasked) {
         return Err(format!(
-            "broker {node} has been a witness of the partition (a replica that only votes), so it cannot store \
-             the partition's records: choose another broker, or name it with --witness"
+            "broker {node} has been a witness of the partition (a replica that only votes), so it cannot \
+             store the partition's records. Choose another broker, or use --witness to add this one as a \
+             witness again"
         ));
     }
     let of_wanted: Vec<&NodeId> = wanted.iter().filter(|node| witnesses.contains(node)).collect();
@@ -132,9 +133,9 @@ fn witnesses(
         [] => Ok(witnesses),
         [node] if wanted.len() >= 3 && wanted.first() != Some(node) => Ok(witnesses),
         [.., node] => Err(format!(
-            "broker {node} can only be a witness of the partition (a replica that only votes), and this replica \
-             list does not allow that: a partition may have one witness, which needs at least two full replicas \
-             and cannot be listed first"
+            "broker {node} is a witness of the partition (a replica that only votes). A replica list with a \
+             witness must have at least two full replicas, must start with a full replica, and may have only \
+             one witness"
         )),
     }
 }

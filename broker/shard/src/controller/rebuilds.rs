@@ -198,9 +198,9 @@ pub(super) fn why_needed(image: &MetadataImage, node: NodeId, removal: Removal) 
     });
     if !coming.is_empty() {
         return Some(format!(
-            "the partitions {coming} are being moved to the broker, and may already need it for their majority: \
-             run `raftline cluster cancel {node}` first. If that is rejected because a replica is being rebuilt, \
-             try again after the rebuild"
+            "the partitions {coming} are being moved to the broker, and may already need it for their \
+             majority. Run `raftline cluster cancel {node}` first to cancel the moves. If that command \
+             reports that a replica is being rebuilt, wait for the rebuild to finish"
         ));
     }
     let stuck = partition_names(image, |partition| {
@@ -208,15 +208,15 @@ pub(super) fn why_needed(image: &MetadataImage, node: NodeId, removal: Removal) 
     });
     if !stuck.is_empty() {
         return Some(format!(
-            "the broker is needed for the majority of {stuck}: start it with its data directory, or see `raftline \
-             partition recover`"
+            "the broker is needed for the majority of {stuck}, because too few other replicas remain. Start \
+             the broker with its data directory. If that directory is lost, see `raftline partition recover`"
         ));
     }
     let alone = partition_names(image, |partition| partition.replicas == [node]);
     (!alone.is_empty() && removal != Removal::LostWithRecords).then(|| {
         format!(
-            "the broker has the only copy of {alone}: start it with its data directory, or accept the loss of \
-             these records with `raftline cluster replace {node} --accept-loss`"
+            "the broker has the only copy of {alone}. Start it with its data directory, or accept the loss \
+             of these records with `raftline cluster replace {node} --accept-loss`"
         )
     })
 }
@@ -234,8 +234,9 @@ pub fn why_irreplaceable(
         partition_names(image, |it| it.replicas.len() > 1 && it.replicas.contains(&node) && !is_led(it));
     (!unled.is_empty()).then(|| {
         format!(
-            "no other broker leads {unled}, so this broker's vote or records may still be needed. Start the \
-             brokers that are down. If that is not possible, run `raftline partition recover` first"
+            "no other broker leads {unled}, so the replicas on this broker may still be needed to elect a \
+             leader or to recover records. Start the brokers that are down. If that is not possible, run \
+             `raftline partition recover` first"
         )
     })
 }

@@ -28,8 +28,8 @@ pub(super) fn recover_partition(
     let before = changes_of(partition);
     if before.wish != wish {
         return Err(refused(format!(
-            "the replicas of {name}/{index} have changed meanwhile, so the recovery may no longer be needed: \
-             check them and try again"
+            "the replicas of {name}/{index} have changed since the recovery was planned, so it may no longer \
+             be needed. Check the partition's state before you try again"
         )));
     }
     // The replica that the operator saw may have been removed since, which means that the others have a leader.
@@ -39,7 +39,7 @@ pub(super) fn recover_partition(
         || !situation.alive.contains(&survivor)
     {
         return Err(refused(format!(
-            "broker {survivor} does not answer, or has no records of {name}/{index}: choose another broker \
+            "broker {survivor} does not answer, or has no records of {name}/{index}. Choose another broker \
              to recover from"
         )));
     }
@@ -78,8 +78,7 @@ pub(super) fn next_epoch(image: &MetadataImage, term: Term) -> Result<Term, Cont
     }
     if term.0 > TERM_MAX - 2 * RECOVERY_TERMS {
         return Err(refused(
-            "the Raft group cannot be recovered again: each recovery raises its term, and the term numbers are \
-             exhausted".into(),
+            "a recovery must raise the Raft term, but the term is already too close to its maximum".into(),
         ));
     }
     Ok(Term(term.0 + RECOVERY_TERMS))
@@ -102,8 +101,8 @@ pub(super) fn check_lost(
             |image: &MetadataImage| image.brokers.get(node).is_some_and(|it| it.incarnation == *disk);
         if !has_it(situation.image) && !has_it(whole) {
             return Err(refused(format!(
-                "broker {node} is not registered with data directory id {disk} in this cluster: check the \
-                 brokers and try again"
+                "broker {node} is not registered with data directory id {disk} in this cluster, although the \
+                 request lists that directory as lost. Check the brokers and try again"
             )));
         }
     }
@@ -112,8 +111,8 @@ pub(super) fn check_lost(
         if answers == lost.contains(&(broker.node, broker.incarnation)) {
             let does = if answers { "answers" } else { "does not answer" };
             return Err(refused(format!(
-                "broker {} {does} now, which has changed since the recovery was planned: check the brokers \
-                 and try again",
+                "the cluster has changed since the recovery was planned. Broker {} {does} now. Run the \
+                 recovery again to make a new plan",
                 broker.node
             )));
         }

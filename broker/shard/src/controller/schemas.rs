@@ -175,7 +175,7 @@ fn check_subject_count(schemas: &Schemas) -> Result<(), ControllerError> {
 fn check_memory(schemas: &Schemas, added_bytes: u64) -> Result<(), ControllerError> {
     let asked = schemas.bytes() + added_bytes;
     if added_bytes > 0 && asked > SCHEMAS_BYTES_MAX {
-        let what = "bytes of all schemas, subjects and their metadata";
+        let what = "total size of the schema registry in bytes";
         return Err(ControllerError::LimitExceeded { what, asked, max: SCHEMAS_BYTES_MAX });
     }
     Ok(())

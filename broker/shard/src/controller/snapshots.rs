@@ -79,7 +79,8 @@ pub(super) fn apply_entry(
                     debug_assert_eq!(
                         restored(image, &parts).as_ref(),
                         Ok(&*image),
-                        "a snapshot must match the log before it"
+                        "internal error: a metadata snapshot differs from the metadata that the preceding \
+                         log entries produce"
                     );
                 } else {
                     match restored(image, &parts) {
@@ -358,7 +359,7 @@ pub fn restored(before: &MetadataImage, parts: &[SnapshotPart]) -> Result<Metada
             MetadataRecord::LeadersPinned { id, partitions, is_pinned } => {
                 let topic = topics.last_mut().filter(|topic| topic.id == *id && *is_pinned);
                 Arc::make_mut(
-                    topic.ok_or("a metadata snapshot fixes the preferred leaders of an unknown topic")?,
+                    topic.ok_or("a metadata snapshot pins the preferred leaders of an unknown topic")?,
                 )
                 .pinned
                 .extend(partitions);

@@ -127,10 +127,13 @@ impl Group {
     /// Rejects entries that no correct leader would send, before Raft sees them.
     pub fn check_entries(&self, entries: &[EntryInfo], has_payload: bool) -> Result<(), ShardAlarm> {
         if !entries.is_empty() && !has_payload {
-            return Err(ShardAlarm::Unexpected("another broker sent entries without their payload"));
+            return Err(ShardAlarm::Unexpected("another broker sent log entries without their payload"));
         }
         if entries.iter().any(|entry| entry.header.group != self.id) {
-            return Err(ShardAlarm::Unexpected("another broker sent a log entry of another Raft group"));
+            return Err(ShardAlarm::Unexpected(
+                "another broker sent this replica a log entry that belongs to \
+                a different partition",
+            ));
         }
         for pair in entries.windows(2) {
             let (expected, found) = (pair[0].header.next_offset(), pair[1].header.base_offset);
@@ -307,7 +310,8 @@ impl From<TailError> for ShardAlarm {
         match error {
             TailError::Offset { entry, expected, found } => Self::OffsetGap { entry, expected, found },
             TailError::Index { .. } => Self::Unexpected(
-                "a log entry could not be appended, because its index is not the next index of the replica's log",
+                "a log entry could not be appended, because it does not directly follow the replica's last \
+                 entry",
             ),
         }
     }

@@ -65,7 +65,8 @@ pub(crate) fn completed(
 /// Fails if the topic would become a table or stop being one, or a table would lose a required config.
 pub(crate) fn check_altered(before: &Configs, after: &Configs) -> Result<(), ControllerError> {
     if is_table(before) != is_table(after) {
-        let why = "this config cannot be changed after a topic is created: create another topic or table";
+        let why = "this config cannot be changed after a topic is created. Create a new topic or table \
+            instead";
         return Err(refusal(&RAFTLINE_TABLE, after, why.to_owned()));
     }
     let differs = |(key, value): &(ConfigKey, String)| after.get(key.name).map(|it| it.trim()) != Some(value);
@@ -83,8 +84,8 @@ pub(crate) fn check_partitions(configs: &Configs, partitions: u32) -> Result<(),
     if partitions == 1 || !is_table(configs) {
         return Ok(());
     }
-    let why =
-        "a table has exactly one partition, so that its changes have one order: create more tables instead";
+    let why = "a table has exactly one partition, so that all its changes are ordered. To spread the load, create \
+         more tables instead";
     Err(ControllerError::InvalidAssignment { why: why.to_owned() })
 }
 

@@ -150,8 +150,8 @@ fn min_insync_replicas_cannot_exceed_a_majority() {
     );
     assert_eq!(
         refused_together(&[("min.insync.replicas", "2"), ("raftline.durability", "leader")], 3),
-        "min.insync.replicas: with raftline.durability=leader, acks=all waits for the leader only: first \
-         set that config to quorum"
+        "min.insync.replicas: with raftline.durability=leader, acks=all waits for the leader only. To \
+         require more replicas, first set that config to quorum"
     );
     let memory = configs(&[("min.insync.replicas", "2"), ("raftline.durability", "memory")]);
     assert_eq!(check_config_combination(&memory, 3), Ok(()));

@@ -388,8 +388,8 @@ impl fmt::Display for ControllerError {
                  election is under way): try again in a moment",
             ),
             Self::OutcomeUnknown => formatter.write_str(
-                "the controller did not answer; whether the change was made is unknown: check, then try \
-                 again",
+                "the controller did not answer, so whether the change was made is unknown. Check whether it \
+                 took effect before you try again",
             ),
             Self::Busy => formatter.write_str(
                 "nothing was done, because the broker is busy or another change is \
@@ -451,8 +451,8 @@ impl fmt::Display for ControllerError {
             Self::IncarnationMismatch { node, known, found } => write!(
                 formatter,
                 "the data directory of broker {node} was emptied or swapped (its id is {found} instead of \
-                 {known}). Put the right one back. If that is lost, run `raftline cluster replace {node}` \
-                 and start the broker again"
+                 {known}). Put the original directory back. If that directory is lost, run `raftline cluster \
+                 replace {node}` and start the broker again"
             ),
             Self::DiskRemoved { node, incarnation } => write!(
                 formatter,
@@ -471,15 +471,15 @@ impl fmt::Display for ControllerError {
                 write!(formatter, "the metadata group cannot have {asked} voters: {why}")
             }
             Self::BrokerFull { node, held, asked, kept, max } => {
-                write!(formatter, "broker {node} can hold {max} replicas, has {held}")?;
+                write!(formatter, "broker {node} can hold {max} replicas. It has {held}")?;
                 if *kept > 0 {
                     write!(formatter, ", reserves {kept} for the consumer offsets topic")?;
                 }
                 write!(
                     formatter,
-                    ", and would get {asked} more: ask for fewer partitions or replicas, or raise the broker's \
-                     limit. Its startup log names the resource that sets the limit (file descriptors, memory maps \
-                     or disk size)"
+                    ", and would get {asked} more with this request. Ask for fewer partitions or replicas, \
+                     or raise the broker's limit. The broker's startup log names the resource that sets the \
+                     limit (file descriptors, memory maps or disk size)"
                 )
             }
             Self::SchemasChanged => formatter.write_str(

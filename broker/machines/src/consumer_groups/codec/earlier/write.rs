@@ -20,7 +20,10 @@ pub(super) fn value(record: &GroupRecord, target_epoch: i32) -> Option<Vec<u8>> 
         GroupRecord::Classic { value, .. } => classic(&mut writer, value.as_ref()?),
         GroupRecord::Consumer { value, .. } => consumer(&mut writer, value.as_ref()?, target_epoch),
         GroupRecord::ConsumerTargetEpoch { .. } => {
-            panic!("the legacy format stores the target epoch in the group's record")
+            panic!(
+                "internal error: a consumer group's assignment epoch cannot be written as a separate \
+                record in the legacy format"
+            )
         }
         GroupRecord::ConsumerMember { value, .. } => consumer_member(&mut writer, value.as_ref()?),
         GroupRecord::ConsumerTarget { value, .. } => assignment(&mut writer, value.as_ref()?),
