@@ -144,6 +144,6 @@ fn logs_of_different_groups_are_not_compared() {
     let (broker, dir) = killed();
     let coordinator = broker.data().join("data/groups/0");
     let error = compare_all(&[dir.clone(), coordinator]).expect_err("nothing to compare").to_string();
-    assert!(error.contains("cannot compare different logs") && error.contains("of group 0"), "{error}");
+    assert!(error.contains("cannot compare different logs") && error.contains("Raft group 0"), "{error}");
     assert!(compare_all(&[dir]).is_ok());
 }

@@ -45,13 +45,16 @@ struct WatchSession {
     call: Arc<TableCall>,
     responses: Responses<WatchResponse>,
     watchers: BTreeMap<i64, Watcher>,
-    /// One poll for each watch. Its result names the watch's id and serial number.
-    polls: FuturesUnordered<BoxFuture<'static, (i64, u64, Result<WatchEvents, Status>)>>,
+    /// One poll for each watch.
+    polls: FuturesUnordered<BoxFuture<'static, FinishedPoll>>,
     /// The lowest id that the broker may still choose for a watch.
     next_id: i64,
     /// The number of watches created so far.
     created: u64,
 }
+
+/// A watch's id and serial number, and the result of its poll.
+type FinishedPoll = (i64, u64, Result<WatchEvents, Status>);
 
 struct Watcher {
     /// A number that tells this watch from a cancelled one with the same id.
