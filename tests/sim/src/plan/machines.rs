@@ -50,7 +50,8 @@ impl Plan {
     pub(super) fn draw_table(&mut self, rng: &mut Random) {
         if !self.is_watched && rng.hit(Odds::percent(30)) {
             let (keys, tombstone_ms) = (rng.between(1, 30), *rng.pick(&[0, 0, 300]).expect("not empty"));
-            self.upkeep.table = Some(TableLoad { keys, pause: self.load.pause, tombstone_ms });
+            let pause = self.load.pause.min(rng.span(Duration::from_millis(20), Duration::from_millis(150)));
+            self.upkeep.table = Some(TableLoad { keys, pause, tombstone_ms });
             let interval = rng.span(Duration::from_millis(100), Duration::from_millis(500));
             self.timings.retention_interval = self.timings.retention_interval.min(interval);
         }

@@ -289,7 +289,7 @@ impl World {
             return self.submit::<M>(life, group, ticket, question);
         }
         let Some(number) = self.hosted::<M>(life, group).map(|hosted| hosted.number) else { return };
-        let at = self.heap.now() + self.rng.span(Duration::from_millis(100), Duration::from_secs(2));
+        let at = self.heap.now() + self.rng.span(Duration::from_millis(100), Duration::from_secs(4));
         self.heap.push(
             at,
             Step::MachineInput { life, group, number, input: MachineInput::Delayed(ticket, question) },

@@ -56,7 +56,7 @@ impl Simulated for Table {
     }
 
     fn mark(world: &mut World, event: &RuntimeEvent) {
-        if matches!(event, RuntimeEvent::Reloads(why) if why.starts_with("compaction")) {
+        if matches!(event, RuntimeEvent::Reloads(why) if why.contains("compaction")) {
             world.mark(Mark::TableReloaded);
         }
     }
@@ -70,7 +70,7 @@ impl World {
     /// Returns the command that creates the run's table, if it has one. Its log is compacted as early as possible.
     pub(super) fn table_creation(&self, replication: u32) -> Option<ControllerCommand> {
         let configs = [
-            ("segment.bytes", self.plan.segment_bytes.to_string()),
+            ("segment.bytes", "4096".to_owned()),
             ("delete.retention.ms", self.plan.upkeep.table?.tombstone_ms.to_string()),
             ("min.compaction.lag.ms", "0".to_owned()),
             ("min.cleanable.dirty.ratio", "0".to_owned()),
