@@ -22,8 +22,8 @@ pub struct LockArgs {
     /// Lock name. The lock uses the keys that start with `NAME/`.
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     name: String,
-    /// The table that holds the lock. It is created if it does not exist.
-    #[arg(long, default_value = "etcd")]
+    /// The table that holds the lock. Only the default table is created if it does not exist.
+    #[arg(long, default_value = DEFAULT_TABLE)]
     table: String,
     /// Seconds after which the lock is released if this process dies or cannot reach the cluster.
     #[arg(long, value_name = "SECONDS", default_value_t = 15, value_parser = clap::value_parser!(u64).range(2..=86_400))]
@@ -39,6 +39,8 @@ pub struct LockArgs {
     command: Vec<OsString>,
 }
 
+const DEFAULT_TABLE: &str = "etcd";
+
 /// Takes the lock, runs the command, releases the lock, and returns the command's exit code.
 ///
 /// # Errors
@@ -46,7 +48,10 @@ pub struct LockArgs {
 pub async fn run(common: &GlobalOptions, args: LockArgs) -> anyhow::Result<ExitCode> {
     let client = common.client().await?;
     let (name, ttl) = (printable(&args.name), Duration::from_secs(args.ttl));
-    ensure_table(&client, &args.table).await?;
+    // Creating a table with a misspelt name would give the command a different lock than its competitors.
+    if args.table == DEFAULT_TABLE {
+        ensure_table(&client, &args.table).await?;
+    }
     let mut signals = ForwardedSignals::new().context("cannot handle signals")?;
     let mut interruption = None;
     // This future is first polled once the lock has turned out to be taken.
