@@ -117,6 +117,11 @@ pub trait Machine: State {
     /// Reports the configs of the machine's own topic, at the start and after each change.
     fn configure(&mut self, _configs: &BTreeMap<String, String>) {}
 
+    /// Returns whether the state is close to its size limit. Called after every event, so it must be cheap.
+    fn is_nearly_full(&self) -> bool {
+        false
+    }
+
     /// Returns the retriable error for a request that had no effect, because this replica is not ready for it.
     fn loading_answer() -> Self::Answer;
 

@@ -28,7 +28,7 @@ pub use raftline_proto::table::TableError;
 pub use raftline_proto::table::table_reply::Outcome;
 pub use raftline_proto::table::table_request::Operation;
 pub use record::TableRecord;
-pub use validation::{freshness, is_read_only, is_repeatable, is_write};
+pub use validation::{freshness, is_read_only, is_repeatable, is_write, reads_keys};
 
 use crate::machine::{Abort, EncodedRecord, Expiry, Freshness, Integrity, Machine, Output, State};
 use alloc::collections::BTreeMap;
@@ -104,7 +104,13 @@ impl Table {
     }
 
     fn account_memory(&mut self) {
-        self.memory.set(self.store.bytes() + self.store.history_bytes());
+        self.memory.set(self.store.bytes(), self.store.history_bytes());
+    }
+
+    fn trim_history(&mut self) {
+        self.store
+            .trim_history(limits::history_bytes_max(self.quota_bytes).min(self.memory.history_bytes_max()));
+        self.account_memory();
     }
 }
 
@@ -205,8 +211,7 @@ impl Machine for Table {
     fn state_changed(&mut self, outputs: &mut TableOutputs) {
         // Waiting watches get their events first, even if the same batch compacts those events.
         self.polls.wake(&self.store, outputs);
-        self.store.trim_history(limits::history_bytes_max(self.quota_bytes));
-        self.account_memory();
+        self.trim_history();
     }
 
     /// Ends overdue polls, and expires leases. Leases use the monotonic clock, so a wrong wall clock is harmless.
@@ -223,6 +228,12 @@ impl Machine for Table {
 
     fn configure(&mut self, configs: &BTreeMap<String, String>) {
         self.quota_bytes = quota_bytes(configs);
+        // This is called after every metadata change, so an idle table makes space for new ones too.
+        self.trim_history();
+    }
+
+    fn is_nearly_full(&self) -> bool {
+        limits::is_nearly_full(self.store.bytes(), self.quota_bytes)
     }
 
     fn loading_answer() -> TableAnswer {

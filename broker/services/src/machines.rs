@@ -10,7 +10,7 @@ pub(crate) mod threads;
 
 use super::local_node::LocalNode;
 use crate::limits;
-use driver::{LoadFailure, MachineDriver, QueuedRequest};
+use driver::{MachineDriver, MachineStatus, QueuedRequest};
 use parking_lot::{Mutex, RwLock};
 use raftline_common::clock::Clock;
 use raftline_engine::threads::handle::Shards;
@@ -83,7 +83,7 @@ struct BoundTopics {
 struct RunningMachine<M: Machine> {
     topic: String,
     requests: mpsc::Sender<QueuedRequest<M>>,
-    failure: LoadFailure,
+    status: Arc<Mutex<MachineStatus>>,
     task: AbortHandle,
 }
 
@@ -155,9 +155,9 @@ where
     fn start(&self, group: GroupId, topic: &TopicImage, image: &MetadataImage) -> Option<RunningMachine<M>> {
         let (requests, inbox) = mpsc::channel(limits::MACHINE_REQUESTS_MAX);
         let driver = MachineDriver::new((topic.id, group), self.links.clone(), &self.kind, image, inbox);
-        let failure = Arc::clone(&driver.failure);
+        let status = Arc::clone(&driver.status);
         let task = self.threads.spawn(group, driver.run())?;
-        Some(RunningMachine { topic: topic.name.clone(), requests, failure, task })
+        Some(RunningMachine { topic: topic.name.clone(), requests, status, task })
     }
 
     /// Returns the topic name and Raft group of each running machine.
@@ -165,12 +165,12 @@ where
         self.running.read().iter().map(|(group, machine)| (machine.topic.clone(), *group)).collect()
     }
 
-    /// Returns the topic name of each machine that cannot load its log, with the cause.
-    pub(crate) fn failures(&self) -> BTreeMap<String, String> {
-        let running = self.running.read();
-        running
+    /// Returns the status of each running machine, by the name of its topic.
+    pub(crate) fn statuses(&self) -> BTreeMap<String, MachineStatus> {
+        self.running
+            .read()
             .values()
-            .filter_map(|machine| Some((machine.topic.clone(), machine.failure.lock().clone()?)))
+            .map(|machine| (machine.topic.clone(), machine.status.lock().clone()))
             .collect()
     }
 

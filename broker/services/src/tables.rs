@@ -13,7 +13,7 @@ use prost::Message;
 use raftline_common::clock::Clock;
 use raftline_engine::view::NodeView;
 use raftline_machines::machine::{Freshness, RuntimeConfig};
-use raftline_machines::tables::limits::APPEND_TIMEOUT;
+use raftline_machines::tables::limits::{APPEND_TIMEOUT, is_nearly_full};
 use raftline_machines::tables::{
     MemoryBudget, Operation, Outcome, Table, TableAnswer, TableError, freshness, is_repeatable,
 };
@@ -222,10 +222,25 @@ impl Tables {
         usages
     }
 
-    /// Returns a health warning for each table replica that this broker cannot load.
+    /// Returns health warnings about the local replicas that cannot be loaded, or that will soon reject writes.
     pub(crate) fn warnings(&self) -> Vec<String> {
-        let warning = |(name, why)| format!("this broker cannot serve the table {name}, because {why}");
-        self.machines.failures().into_iter().map(warning).collect()
+        let mut warnings = Vec::new();
+        for (name, status) in self.machines.statuses() {
+            if let Some(why) = status.failure {
+                warnings.push(format!("this broker cannot serve the table {name}, because {why}"));
+            } else if status.is_nearly_full {
+                warnings.push(format!(
+                    "the table {name} has used over 90 % of its quota. A full table rejects new keys, leases and \
+                     locks. Delete keys, or raise its config raftline.table.quota.bytes"
+                ));
+            }
+        }
+        if is_nearly_full(self.memory.content_bytes(), self.memory.growth_limit_bytes()) {
+            let text = "the tables on this broker have used over 90 % of the memory for their keys. Delete keys, or \
+                raise --table-memory, before writes are rejected";
+            warnings.push(text.to_owned());
+        }
+        warnings
     }
 }
 

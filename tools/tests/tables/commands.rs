@@ -120,3 +120,20 @@ fn the_topic_is_a_change_feed_that_rejects_producers() {
         assert!(headers.contains(&json!({ "name": name, "value": value })), "{headers:?}");
     }
 }
+
+#[test]
+fn a_lock_in_a_misspelt_table_is_an_error() {
+    let error = Broker::start().refused(&words("lock job --table tpyo -- true"), b"");
+    assert!(error.contains("raftline table create tpyo"), "{error}");
+}
+
+#[test]
+fn health_warns_while_a_table_is_nearly_full() {
+    let broker = Broker::start();
+    let warns = || broker.text(&words("cluster health"), b"").contains("the table kv has used over 90 %");
+    broker.ok(&words("table create kv --quota 2KiB"), b"");
+    broker.ok(&words("table put kv a"), &[b'x'; 1800]);
+    assert!(warns());
+    broker.ok(&words("table delete kv a"), b"");
+    assert!(!warns());
+}

@@ -92,3 +92,29 @@ async fn tables_work_with_a_login_and_across_a_restart() {
     assert_eq!(table.increment("a", 1).await, Ok(2));
     assert_eq!(next_put(&mut watch).await.value, "2");
 }
+
+#[tokio::test]
+async fn a_transaction_needs_only_its_own_permissions_and_a_denied_watch_ends() {
+    let (mut broker, _, _) = start().await;
+    broker.ok(&["user", "create", "ann", "--password-stdin"], b"secret\n");
+    broker.ok(&["acl", "create", "ann", "read,write", "topic:kv"], b"");
+    broker.ok(&["acl", "create", "ann", "alter", "cluster"], b"");
+    broker.kill();
+    broker.start_secured(&[]);
+    let config = ClientConfig::default().connect_timeout(Duration::from_secs(30));
+    let config = config.credentials(Credentials::password("ann", "secret"));
+    let table = Client::connect([&broker.address], config).await.unwrap().table("kv");
+    table.put("a", "1").await.unwrap();
+    let mut watch = table.watch_from(KeyRange::key("a"), Revision(1));
+    assert_eq!(next_put(&mut watch).await.value, "1");
+
+    let password = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&password, "secret").unwrap();
+    let login = ["--username", "ann", "--password-file", password.path().to_str().unwrap()];
+    broker.ok(&[&["acl", "create", "--deny", "ann", "read", "topic:kv"], &login[..]].concat(), b"");
+    let write = || Txn::new().then(Operation::put("a", "2"));
+    assert!(table.commit(write()).await.unwrap().succeeded);
+    let is_denied = |error| matches!(error, TableError::Refused { refusal, .. } if refusal.code == ErrorCode::NotAuthorized);
+    assert!(table.commit(write().when(Compare::absent("a"))).await.is_err_and(is_denied));
+    assert!(in_time(watch.next()).await.is_err_and(is_denied));
+}

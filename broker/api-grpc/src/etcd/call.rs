@@ -119,7 +119,8 @@ impl TableCall {
         loop {
             self.reauthorize()?;
             match self.ask(Operation::Poll(poll.clone())).await {
-                Ok(Outcome::Poll(events)) => return Ok(events),
+                // The permission may have been revoked during the wait.
+                Ok(Outcome::Poll(events)) => return self.reauthorize().map(|()| events),
                 Ok(_) => return Err(errors::unexpected()),
                 Err(_) if self.broker.stop.is_cancelled() => return Err(errors::stopping()),
                 Err(TableError::Unavailable | TableError::OutcomeUnknown) => {}

@@ -2,7 +2,7 @@
 
 use super::EtcdService;
 use super::call::{READ, READ_WRITE, TableCall, WRITE, ask};
-use raftline_machines::tables::is_read_only;
+use raftline_machines::tables::{is_read_only, reads_keys};
 use raftline_proto::etcdserverpb::kv_server::Kv;
 use raftline_proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse,
@@ -33,8 +33,11 @@ impl Kv for EtcdService {
     }
 
     async fn txn(&self, request: Request<TxnRequest>) -> Result<Response<TxnResponse>, Status> {
-        // A comparison reveals values too, so every transaction needs the permission to read.
-        let needs = if is_read_only(request.get_ref()) { READ } else { READ_WRITE };
+        let needs = match request.get_ref() {
+            txn if is_read_only(txn) => READ,
+            txn if reads_keys(txn) => READ_WRITE,
+            _ => WRITE,
+        };
         let (call, txn) = TableCall::open(&self.0, request, needs).await?;
         ask!(call, Txn(txn)).map(Response::new)
     }

@@ -241,7 +241,7 @@ impl Planner<'_> {
         if bytes > self.quota_bytes {
             return Err(TableError::QuotaExceeded);
         }
-        self.memory.allows(bytes + self.store.history_bytes()).then_some(()).ok_or(TableError::MemoryFull)
+        self.memory.allows(bytes).then_some(()).ok_or(TableError::MemoryFull)
     }
 
     fn grant(&mut self, id: i64, ttl: i64) -> TableAnswer {

@@ -63,3 +63,9 @@ pub const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
 pub fn history_bytes_max(quota_bytes: u64) -> u64 {
     (quota_bytes / 4).clamp(1 << 20, 64 << 20)
 }
+
+/// Returns whether over 90 % of a limit is used, which the broker's health reports.
+#[must_use]
+pub const fn is_nearly_full(bytes: u64, limit_bytes: u64) -> bool {
+    bytes > limit_bytes - limit_bytes / 10
+}

@@ -1,21 +1,28 @@
 //! The limit on the memory that all tables on one broker use together.
+//!
+//! Keys and leases may use seven eighths of it, and the histories share the rest. A history therefore never takes
+//! memory that a write needs, and deleting keys always makes space.
 
 use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
-use core::sync::atomic::{AtomicU64, Ordering};
+use core::sync::atomic::AtomicU64;
+use core::sync::atomic::Ordering::Relaxed;
 
 /// The memory that a broker's table replicas share.
 #[derive(Debug)]
 pub struct MemoryBudget {
     limit_bytes: u64,
-    used_bytes: AtomicU64,
+    content_bytes: AtomicU64,
+    history_bytes: AtomicU64,
+    replicas: AtomicU64,
 }
 
 impl MemoryBudget {
     #[must_use]
-    pub const fn new(limit_bytes: u64) -> Self {
-        Self { limit_bytes, used_bytes: AtomicU64::new(0) }
+    pub fn new(limit_bytes: u64) -> Self {
+        let (content_bytes, history_bytes, replicas) = Default::default();
+        Self { limit_bytes, content_bytes, history_bytes, replicas }
     }
 
     pub const fn limit_bytes(&self) -> u64 {
@@ -23,7 +30,18 @@ impl MemoryBudget {
     }
 
     pub fn used_bytes(&self) -> u64 {
-        self.used_bytes.load(Ordering::Relaxed)
+        self.content_bytes() + self.history_bytes.load(Relaxed)
+    }
+
+    /// Returns the memory of all keys and leases, without their history.
+    pub fn content_bytes(&self) -> u64 {
+        self.content_bytes.load(Relaxed)
+    }
+
+    /// Returns the size of the contents at which leaders reject growth. It is below the followers' limit, so that a
+    /// follower with the same budget can hold every change.
+    pub const fn growth_limit_bytes(&self) -> u64 {
+        self.limit_bytes / 4 * 3
     }
 }
 
@@ -31,33 +49,40 @@ impl MemoryBudget {
 #[derive(Debug)]
 pub(super) struct MemoryShare {
     budget: Arc<MemoryBudget>,
-    bytes: u64,
+    content_bytes: u64,
+    history_bytes: u64,
 }
 
 impl MemoryShare {
-    pub const fn new(budget: Arc<MemoryBudget>) -> Self {
-        Self { budget, bytes: 0 }
+    pub fn new(budget: Arc<MemoryBudget>) -> Self {
+        budget.replicas.fetch_add(1, Relaxed);
+        Self { budget, content_bytes: 0, history_bytes: 0 }
     }
 
-    pub fn set(&mut self, bytes: u64) {
-        self.budget.used_bytes.fetch_add(bytes.wrapping_sub(self.bytes), Ordering::Relaxed);
-        self.bytes = bytes;
+    pub fn set(&mut self, content_bytes: u64, history_bytes: u64) {
+        self.budget.content_bytes.fetch_add(content_bytes.wrapping_sub(self.content_bytes), Relaxed);
+        self.budget.history_bytes.fetch_add(history_bytes.wrapping_sub(self.history_bytes), Relaxed);
+        (self.content_bytes, self.history_bytes) = (content_bytes, history_bytes);
     }
 
-    /// Returns whether a leader may grow its table to `bytes`. It stops at seven eighths of the limit, so that a
-    /// follower with the same limit can still hold every change.
+    /// Returns this replica's equal share of the memory for histories.
+    pub fn history_bytes_max(&self) -> u64 {
+        self.budget.limit_bytes / 8 / self.budget.replicas.load(Relaxed)
+    }
+
+    /// Returns whether a leader may grow its table's contents to `bytes`.
     pub fn allows(&self, bytes: u64) -> bool {
-        let others = self.budget.used_bytes().saturating_sub(self.bytes);
-        others + bytes <= self.budget.limit_bytes / 8 * 7
+        let others = self.budget.content_bytes().saturating_sub(self.content_bytes);
+        others + bytes <= self.budget.growth_limit_bytes()
     }
 
     /// Checks that the broker can hold this replica.
     pub fn check_replica(&self) -> Result<(), String> {
-        if self.budget.used_bytes() <= self.budget.limit_bytes {
+        if self.budget.content_bytes() <= self.budget.limit_bytes / 8 * 7 {
             return Ok(());
         }
         Err(format!(
-            "the tables on this broker need more than {} MiB of memory: raise --table-memory, or move a table to \
+            "the tables on this broker do not fit into their {} MiB of memory. Raise --table-memory, or move a table to \
              another broker",
             self.budget.limit_bytes >> 20
         ))
@@ -66,6 +91,7 @@ impl MemoryShare {
 
 impl Drop for MemoryShare {
     fn drop(&mut self) {
-        self.set(0);
+        self.set(0, 0);
+        self.budget.replicas.fetch_sub(1, Relaxed);
     }
 }

@@ -46,6 +46,18 @@ pub fn is_read_only(txn: &TxnRequest) -> bool {
     })
 }
 
+/// Returns whether a transaction's result can show a key's value or existence, beyond the number of deleted keys.
+#[must_use]
+pub fn reads_keys(txn: &TxnRequest) -> bool {
+    !txn.compare.is_empty()
+        || operations(txn).any(|operation| match &operation.request {
+            Some(Request::RequestPut(put)) => put.prev_kv,
+            Some(Request::RequestDeleteRange(delete)) => delete.prev_kv,
+            Some(Request::RequestTxn(nested)) => reads_keys(nested),
+            Some(Request::RequestRange(_)) | None => true,
+        })
+}
+
 /// Returns whether a request can change the table or one of its leases.
 #[must_use]
 pub fn is_write(request: &Operation) -> bool {

@@ -126,3 +126,15 @@ fn a_transaction_is_serializable_only_if_it_consists_of_serializable_ranges() {
         assert_eq!(raftline_machines::tables::freshness(&txn), expected, "{txn:?}");
     }
 }
+
+#[test]
+fn history_never_takes_the_memory_that_a_write_needs() {
+    let (mut world, budget) = (World::new(), Arc::new(MemoryBudget::new(8000)));
+    world.log.clear();
+    world.table = Table::new(CLUSTER, Arc::clone(&budget));
+    world.call(|table, now, outputs| table.lead(now, Term(1), outputs));
+    let value = "x".repeat(800);
+    world.run((0..50).map(|_| put("a", &value)));
+    assert!(budget.used_bytes() <= 2000, "{}", budget.used_bytes());
+    assert!(world.ask(put("b", &value)).is_ok());
+}

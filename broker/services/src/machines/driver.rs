@@ -25,8 +25,13 @@ pub(crate) struct QueuedRequest<M: Machine> {
     pub(crate) answer: oneshot::Sender<M::Answer>,
 }
 
-/// The reason why a state machine cannot load its log, while there is one.
-pub(crate) type LoadFailure = Arc<Mutex<Option<String>>>;
+/// The conditions of a state machine that the broker's health reports.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct MachineStatus {
+    /// The reason why the machine cannot load its log, while there is one.
+    pub(crate) failure: Option<String>,
+    pub(crate) is_nearly_full: bool,
+}
 
 /// The task that runs the state machine of one local replica.
 pub(crate) struct MachineDriver<M: Machine> {
@@ -51,7 +56,7 @@ pub(crate) struct MachineDriver<M: Machine> {
     /// The channel for the shard's replies, each tagged with its [`Ticket`].
     reply_sender: mpsc::UnboundedSender<(u64, OutReply)>,
     replies: mpsc::UnboundedReceiver<(u64, OutReply)>,
-    pub(crate) failure: LoadFailure,
+    pub(crate) status: Arc<Mutex<MachineStatus>>,
 }
 
 impl<M: Machine> MachineDriver<M> {
@@ -81,7 +86,7 @@ impl<M: Machine> MachineDriver<M> {
             next_request: 0,
             reply_sender,
             replies,
-            failure: Arc::default(),
+            status: Arc::default(),
         }
     }
 
@@ -95,6 +100,7 @@ impl<M: Machine> MachineDriver<M> {
             if self.runtime.next_deadline().is_some_and(|at| at <= now.monotonic) {
                 self.runtime.tick(now, self.links.view.is_clock_doubted(), &mut self.actions);
             }
+            self.status.lock().is_nearly_full = self.runtime.machine().is_nearly_full();
             self.perform_actions();
             let wait = self.runtime.next_deadline().map(|at| at.since(now.monotonic));
             tokio::select! {
@@ -193,11 +199,11 @@ impl<M: Machine> MachineDriver<M> {
             }
             RuntimeEvent::CannotLoad(why) => {
                 tracing::error!(partition, "the {name} cannot serve requests on this broker, because {why}");
-                *self.failure.lock() = Some(why);
+                self.status.lock().failure = Some(why);
             }
             RuntimeEvent::LoadsAgain => {
                 tracing::info!(partition, "the {name} has loaded its state, and serves requests again");
-                *self.failure.lock() = None;
+                self.status.lock().failure = None;
             }
         }
     }

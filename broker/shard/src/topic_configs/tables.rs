@@ -94,7 +94,7 @@ fn required() -> [(ConfigKey, String); 2] {
 }
 
 fn refusal(key: &ConfigKey, configs: &Configs, why: String) -> ControllerError {
-    invalid(key.name, configs.get(key.name).map_or("", String::as_str), ConfigFault::Value(why))
+    invalid(key.name, configs.get(key.name).map_or("(default)", String::as_str), ConfigFault::Value(why))
 }
 
 const ETCD: &str = "etcd";
