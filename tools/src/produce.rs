@@ -188,7 +188,8 @@ async fn send_all(
         let Some(input::InputLine { bytes, position }) = line else { break };
         number += 1;
         let place = || args.input.describe(position);
-        let not_sent = || format!("{} was not sent (earlier lines were sent)", place());
+        let earlier = if number > 1 { " (earlier lines were sent)" } else { "" };
+        let not_sent = || format!("{} was not sent{earlier}", place());
         let line = bytes.with_context(not_sent)?;
         if args.shape.skips(&line, codec) {
             continue;

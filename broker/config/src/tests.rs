@@ -129,7 +129,7 @@ fn errors_name_key_value_origin_and_expected_values() {
         (&["--grpc", "0.0.0.0:9192"], "also set --advertise-grpc"),
         (
             &["--grpc", "127.0.0.1:9", "--peer", "1=127.0.0.1:8"],
-            "127.0.0.1:8, this broker's address in --peer",
+            "127.0.0.1:8, which is this broker's address in --peer",
         ),
         (&["--disk-reserve", "5 elephants"], "64MiB"),
         (&["--default-segment-bytes", "1"], "from 4096 to"),
@@ -225,7 +225,7 @@ fn kafka_listener_errors_describe_the_expected_values() {
         (&["--kafka", "OUT=SASL_SSL://a:1"], "give --tls-cert"),
         (&["--kafka", "SSL=a:1"], "give --tls-cert"),
         (&["--kafka", "grpc=b:1"], "GRPC is reserved"),
-        (&["--kafka", "INSIDE://a:1"], "expected INSIDE=a:1"),
+        (&["--kafka", "INSIDE://a:1"], "write INSIDE=a:1"),
         (&["--kafka", "=a:1"], "a listener's name of 1 to 64"),
         (&["--kafka", "A=a:1,a=b:1"], "a different name and a different address for each listener"),
         (&["--kafka", "A=a:1,B=a:1"], "a different name and a different address for each listener"),

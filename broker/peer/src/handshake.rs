@@ -516,7 +516,9 @@ mod tests {
         assert_eq!(refusal.reason(), RefusalReason::OldCopy);
         let text = refusal.message;
         assert!(
-            text.contains("812 changes") && text.contains("377 now") && text.contains("restore the original"),
+            text.contains("812 changes")
+                && text.contains("only 377")
+                && text.contains("restore the original"),
             "{text}"
         );
         assert!(one.check_welcome(NodeId(2), &back.welcome(6)).unwrap_err().contains("812 changes"));

@@ -40,8 +40,7 @@ pub(super) fn of_table(error: TableError) -> Status {
         TableError::EmptyKey => invalid("etcdserver: key is not provided", "a key must not be empty"),
         TableError::KeyNotFound => invalid(
             "etcdserver: key not found",
-            "a put with ignore_value or ignore_lease names a key that does not exist, or a transaction \
-             contains an empty operation",
+            "the key does not exist, so the put cannot keep its old value or lease",
         ),
         TableError::ValueProvided => invalid(
             "etcdserver: value is provided",

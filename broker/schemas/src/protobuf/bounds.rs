@@ -41,7 +41,7 @@ pub(super) fn check_file(file: &FileDescriptorProto, sent_as: SentAs) -> Result<
         }
         if option.name.len() > NAME_PARTS_MAX {
             return Err(SchemaError::Invalid(format!(
-                "an option's name has more than {NAME_PARTS_MAX} parts"
+                "the name of a Protobuf option has more than {NAME_PARTS_MAX} parts, separated by dots"
             )));
         }
         check_nesting(option.aggregate_value())?;

@@ -111,7 +111,10 @@ async fn peer_identity_comes_only_from_its_certificate() {
     let secured = SecuredBroker::start("--grpc=optional+sasl+tls://# --tls-client-ca=@/other/ca.pem").await;
     let address = &secured.broker.address;
     for (own, expected) in [
-        ("node-2", "broker 1 refuses connections from broker 3: its certificate belongs to broker 2"),
+        (
+            "node-2",
+            "broker 1 refuses connections from broker 3: the connecting broker's certificate belongs to broker 2",
+        ),
         ("node-3", "ProtocolVersion"),
         ("Ann", "reason: Certificate"),
         ("", "reason: Certificate"),
