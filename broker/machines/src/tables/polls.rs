@@ -146,9 +146,10 @@ fn events(store: &TableStore, poll: &WatchPoll, from: i64) -> WatchEvents {
             // As in etcd, the version before the compacted revision is no longer returned.
             let has_old =
                 poll.prev_kv && new.revision() > store.history_from().min(store.committed.compacted);
-            // A transaction can change a key twice. Both events carry the version from before that transaction.
+            // A transaction can change a key twice. Its events carry the version from before the transaction,
+            // unless they create the key.
             let first_old = || *replaced.entry((new.revision(), new.key())).or_insert(old.as_ref());
-            let old = has_old.then(first_old).flatten();
+            let old = has_old.then(first_old).flatten().filter(|_| new.stamps().version != 1);
             bytes += new.cost() + old.map_or(0, |old| old.cost());
             if bytes > RESPONSE_BYTES_MAX {
                 return compacted(new.revision() + 1);

@@ -108,16 +108,19 @@ fn a_follower_that_skips_records_fails_its_polls_instead_of_losing_events() {
 }
 
 #[test]
-fn both_changes_of_a_key_in_one_revision_carry_the_version_before_it() {
-    let mut world = World::new();
+fn two_changes_of_a_key_in_one_revision_carry_the_version_before_it_unless_they_create_the_key() {
     let from_a = DeleteRangeRequest { key: bytes("a"), range_end: bytes("\0"), prev_kv: false };
-    let requests = [
-        request_op::Request::RequestPut(put_request("a", "new")),
-        request_op::Request::RequestDeleteRange(from_a),
-    ];
-    let success = requests.map(|request| RequestOp { request: Some(request) }).into();
-    world.run([put("a", "old"), Operation::Txn(TxnRequest { success, ..TxnRequest::default() })]);
-    let poll = WatchPoll { key: bytes("a"), from: 3, prev_kv: true, ..WatchPoll::default() };
-    let events = found(world.ask(Operation::Poll(poll))).events;
-    assert!(events.into_iter().map(|event| event.prev_kv.unwrap().value).eq(["old", "old"]));
+    let delete = request_op::Request::RequestDeleteRange(from_a);
+    let write = request_op::Request::RequestPut(put_request("a", "new"));
+    for (requests, expected) in [
+        ([write.clone(), delete.clone()], [Some(bytes("old")), Some(bytes("old"))]),
+        ([delete, write], [Some(bytes("old")), None]),
+    ] {
+        let mut world = World::new();
+        let success = requests.map(|request| RequestOp { request: Some(request) }).into();
+        world.run([put("a", "old"), Operation::Txn(TxnRequest { success, ..TxnRequest::default() })]);
+        let poll = WatchPoll { key: bytes("a"), from: 3, prev_kv: true, ..WatchPoll::default() };
+        let events = found(world.ask(Operation::Poll(poll))).events;
+        assert!(events.into_iter().map(|event| event.prev_kv.map(|kv| kv.value)).eq(expected));
+    }
 }
