@@ -9,6 +9,7 @@
 use raftline_proto::entry::{EntryHeader, EntryKind, HEADER_BYTES};
 use raftline_proto::ids::{EntryId, GroupId, Index, NodeId, Position};
 use raftline_raft::types::Alarm;
+use raftline_shard::topic_configs::tables::is_table;
 use raftline_shard::types::ShardAlarm;
 use raftline_storage::segment::sequence_of;
 use raftline_storage::sim::LiveCorruption;
@@ -124,8 +125,10 @@ impl World {
         let Upkeep { configs, erasures, meddling, moving, .. } = &self.plan.upkeep;
         let lasts =
             configs.iter().all(Vec::is_empty) && erasures.is_none() && meddling.is_none() && moving.is_none();
-        let mut partitions = self.users.image().topics.iter().flat_map(|topic| &topic.partitions);
-        let partition = partitions.find(|partition| partition.group == group)?;
+        // A table is always compacted, and a compacted segment cannot be repaired by range.
+        let topics = self.users.image().topics.iter().filter(|topic| !is_table(&topic.configs));
+        let partition =
+            topics.flat_map(|topic| &topic.partitions).find(|partition| partition.group == group)?;
         (lasts && partition.replicas.len() > 1).then(|| partition.replicas.clone())
     }
 
