@@ -142,7 +142,11 @@ async fn peer_identity_comes_only_from_its_certificate() {
     }
     for (peer, tls, expected) in [
         (2, "required", "belongs to broker 1, not to broker 2"),
-        (1, "plaintext", "broker 1 refuses connections from broker 3: it presented no certificate"),
+        (
+            1,
+            "plaintext",
+            "broker 1 refuses connections from broker 3: the connecting side presented no certificate",
+        ),
     ] {
         let own = raftline_broker::free_addresses::free_addresses(1).unwrap().remove(0);
         let flags = format!(
