@@ -52,8 +52,8 @@ impl Reader<'_> {
         if !is_default("etcd") {
             return Ok(Some(EtcdListener { bind, advertise, security, is_implied: false }));
         }
-        // A listener that nobody asked for must not be a way around the gRPC listener's TLS and logins. It takes etcd's
-        // usual port only if the broker uses its own usual port too.
+        // The listener that --dev adds must not bypass the gRPC listener's TLS and logins, so it inherits them. It takes
+        // etcd's default port only if the gRPC listener uses its default port too.
         let (security, _) = self.listener("grpc")?.unwrap_or_default();
         let bind = if is_default("grpc") { bind } else { "127.0.0.1:0".to_owned() };
         Ok(Some(EtcdListener { bind, advertise, security, is_implied: true }))

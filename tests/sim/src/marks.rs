@@ -119,7 +119,7 @@ pub enum Mark {
     TableWatchCompacted,
     /// A client tried to renew a lease that had expired.
     TableLeaseEnded,
-    /// A table's leader could not tell a client whether its write had committed.
+    /// A table's leader reported the outcome of a write as unknown.
     TableOutcomeUnknown,
     /// Compaction overtook a table's replica, which then loaded its log again.
     TableReloaded,

@@ -57,7 +57,7 @@ struct WatchSession {
 type FinishedPoll = (i64, u64, Result<WatchEvents, Status>);
 
 struct Watcher {
-    /// A number that tells this watch from a cancelled one with the same id.
+    /// A number that distinguishes this watch from a cancelled one with the same id.
     serial: u64,
     request: WatchCreateRequest,
     /// The first revision whose events the client has not received.

@@ -1,4 +1,4 @@
-//! Which answers wait for what, and the limits on writes.
+//! Tests that answers wait for a commit or a confirmed leader, and tests the limits on writes.
 
 use super::*;
 

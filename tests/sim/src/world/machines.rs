@@ -122,7 +122,7 @@ impl World {
         self.reconcile::<Table>(life);
     }
 
-    /// Starts and stops machines to match the node's replicas, and tells them about topics and leaders.
+    /// Starts and stops machines to match the node's replicas, and reports topic and leader changes to them.
     fn reconcile<M: Simulated>(&mut self, life: Life) {
         let Some(image) = self.machines(life).and_then(|machines| machines.image.clone()) else { return };
         for topic in image.topics.iter().filter(|topic| M::is_bound_to(topic)) {
