@@ -89,7 +89,7 @@ const MODULE_LAYERS: [ModuleLayers; 2] = [
             ("consumer_groups", &["machine"]),
             ("tables", &["machine"]),
         ],
-        shared: &["limits"],
+        shared: &["fields", "limits"],
     },
 ];
 

@@ -12,6 +12,7 @@
 extern crate alloc;
 
 pub mod consumer_groups;
+mod fields;
 pub mod limits;
 pub mod machine;
 pub mod runtime;

@@ -26,18 +26,18 @@
 //! The legacy format of older Raftline versions is also readable; see [`earlier`].
 
 pub mod earlier;
-mod fields;
 mod read;
 mod write;
 
 #[cfg(test)]
 mod tests;
 
+pub use crate::fields::{OWN_TAG, RecordError};
+
 use super::record::{GroupRecord, OffsetValue};
+use crate::fields::int16;
 use crate::machine::KeyValue;
-use core::fmt;
-use fields::int16;
-use raftline_proto::cursor::{CursorError, Reader};
+use raftline_proto::cursor::Reader;
 
 /// A lookup from topic name to topic id. It returns `None` for an unknown or deleted topic.
 pub type TopicIds<'a> = &'a dyn Fn(&str) -> Option<u128>;
@@ -92,9 +92,6 @@ pub(super) fn decode_offset_commit<'a>(
     Ok(read::offset_value(value)?.map(|value| (group, topic, partition, value)))
 }
 
-/// The tag of Raftline's own tagged fields, far above the tags that Kafka assigns.
-pub const OWN_TAG: u32 = 10_000;
-
 /// Kafka's record type numbers, with which keys start.
 mod kind {
     pub const OFFSET: i16 = 1;
@@ -111,76 +108,3 @@ const PLAIN_VERSION: i16 = 3;
 
 /// The value version of all records of KIP-848 groups.
 const FLEXIBLE_VERSION: i16 = 0;
-
-/// The reason why a record could not be decoded.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RecordError {
-    /// The record is truncated, has trailing bytes, or exceeds a limit.
-    Malformed(CursorError),
-    /// A record type that this release does not know.
-    Kind {
-        /// The type number at the start of the key.
-        found: i16,
-    },
-    /// A value version that this release does not know.
-    Version {
-        /// The version at the start of the value.
-        found: i16,
-    },
-    /// A discriminant byte has an unknown value.
-    Tag { found: u8 },
-    /// A number or a required size is out of range.
-    Number { found: i32 },
-    /// A topic has an id but no name, so Raftline did not write the record.
-    NoTopicName {
-        /// The id of the unnamed topic.
-        id: u128,
-    },
-}
-
-impl From<CursorError> for RecordError {
-    fn from(error: CursorError) -> Self {
-        Self::Malformed(error)
-    }
-}
-
-impl fmt::Display for RecordError {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Malformed(error) => {
-                write!(formatter, "a stored consumer group record is malformed: {error}")
-            }
-            Self::Kind { found } => {
-                write!(
-                    formatter,
-                    "a stored consumer group record has the unknown kind {found}: run a newer \
-                    Raftline"
-                )
-            }
-            Self::Version { found } => {
-                write!(
-                    formatter,
-                    "a stored consumer group record has the unknown version {found}: run a \
-                    newer Raftline"
-                )
-            }
-            Self::Tag { found } => write!(
-                formatter,
-                "a stored consumer group record is malformed (unknown \
-                tag {found})"
-            ),
-            Self::Number { found } => {
-                write!(formatter, "a stored consumer group record contains the out-of-range number {found}")
-            }
-            Self::NoTopicName { id } => {
-                write!(
-                    formatter,
-                    "a stored consumer group record has a topic id ({id:032x}) without a topic name, so \
-                     Raftline did not write that record"
-                )
-            }
-        }
-    }
-}
-
-impl core::error::Error for RecordError {}

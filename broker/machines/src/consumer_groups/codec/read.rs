@@ -1,9 +1,5 @@
 //! Decodes group records in Kafka's format, which [`super`] describes.
 
-use super::fields::{
-    Read, borrowed_text, byte_string, compact_bytes, compact_list, compact_text, int16, int32, int64, list,
-    millis, no_tagged_fields, optional_compact_text, optional_text, tagged_fields, text, uuid,
-};
 use super::{FLEXIBLE_VERSION, OWN_TAG, PLAIN_VERSION, RecordError};
 use crate::consumer_groups::limits::{
     ASSIGNED_PARTITIONS_MAX, ASSIGNED_TOPICS_MAX, GROUP_BYTES_MAX, MEMBERS_MAX, PROTOCOLS_MAX,
@@ -14,6 +10,10 @@ use crate::consumer_groups::record::{
     CurrentValue, GroupRecord, MemberState, OffsetValue, PartitionEpochs,
 };
 use crate::consumer_groups::types::GroupProtocol;
+use crate::fields::{
+    Read, borrowed_text, byte_string, compact_bytes, compact_list, compact_text, int16, int32, int64, list,
+    millis, no_tagged_fields, optional_compact_text, optional_text, tagged_fields, text, uuid,
+};
 use alloc::string::String;
 use alloc::vec::Vec;
 use raftline_proto::cursor::Reader;

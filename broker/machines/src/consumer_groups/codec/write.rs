@@ -1,14 +1,14 @@
 //! Encodes group records in Kafka's format, which [`super`] describes.
 
-use super::fields::{
-    put_bytes, put_compact_bytes, put_compact_count, put_compact_text, put_count, put_int16, put_int32,
-    put_int64, put_millis, put_optional_compact_text, put_optional_text, put_tagged_fields, put_text,
-    put_uuid,
-};
 use super::{FLEXIBLE_VERSION, OWN_TAG, PLAIN_VERSION, TopicIds, kind};
 use crate::consumer_groups::record::{
     Assignment, ClassicSupport, ClassicValue, ConsumerMemberValue, ConsumerValue, CurrentValue, GroupRecord,
     MemberState, OffsetValue,
+};
+use crate::fields::{
+    put_bytes, put_compact_bytes, put_compact_count, put_compact_text, put_count, put_int16, put_int32,
+    put_int64, put_millis, put_optional_compact_text, put_optional_text, put_tagged_fields, put_text,
+    put_uuid,
 };
 use alloc::vec::Vec;
 use raftline_proto::cursor::Writer;
