@@ -63,7 +63,13 @@ fn load_coordinator(log: &[Bytes]) -> (i64, Groups) {
     outputs.clear();
     let partition = TopicPartition { topic: "topic-3".to_owned(), partition: 7 };
     let group = "application-0".to_owned();
-    let fetch = OffsetFetch { group, member_id: None, member_epoch: -1, partitions: Some(vec![partition]) };
+    let fetch = OffsetFetch {
+        group,
+        member_id: None,
+        member_epoch: -1,
+        partitions: Some(vec![partition]),
+        require_stable: false,
+    };
     machine.handle(NOW, RequestId(1), GroupRequest::OffsetFetch(fetch), &mut outputs);
     match outputs.first() {
         Some(Output::Respond { answer: Ok(GroupResponse::Offsets(offsets)), .. }) => {

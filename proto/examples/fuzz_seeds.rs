@@ -125,8 +125,13 @@ fn bodies() -> Vec<EntryBody> {
     let later = RememberedBatch { entry: EntryId::new(Term(1), Index(3)), ..remembered };
     let producers = Command::Producers {
         producers: [
-            ProducerState { id: ProducerId(6), epoch: 7, batches: vec![remembered, later] },
-            ProducerState { id: ProducerId(8), epoch: 0, batches: vec![later] },
+            ProducerState {
+                id: ProducerId(6),
+                epoch: 7,
+                batches: vec![remembered, later],
+                transaction: None,
+            },
+            ProducerState { id: ProducerId(8), epoch: 0, batches: vec![later], transaction: None },
         ]
         .into(),
     };

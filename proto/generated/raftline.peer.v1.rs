@@ -19,6 +19,142 @@ pub mod machine_calls {
         /// The request, in the state machine's own encoding.
         #[prost(bytes = "bytes", tag = "3")]
         pub request: ::prost::bytes::Bytes,
+        /// Whether `request` is a `TransactionCall` instead of a table's request. Since feature level 12.
+        #[prost(bool, tag = "4")]
+        pub is_transactional: bool,
+    }
+}
+/// A request to a transaction coordinator, or a marker for a partition's leader.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TransactionCall {
+    #[prost(string, tag = "1")]
+    pub transactional_id: ::prost::alloc::string::String,
+    /// The producer that sends the request or that the marker belongs to. For `init`, the instance to resume, if any.
+    #[prost(message, optional, tag = "2")]
+    pub producer: ::core::option::Option<transaction_call::Producer>,
+    /// An unused producer id, if the coordinator has asked for one.
+    #[prost(uint64, optional, tag = "3")]
+    pub spare_producer_id: ::core::option::Option<u64>,
+    #[prost(oneof = "transaction_call::Operation", tags = "4, 5, 6, 7, 8, 9, 10, 11")]
+    pub operation: ::core::option::Option<transaction_call::Operation>,
+}
+/// Nested message and enum types in `TransactionCall`.
+pub mod transaction_call {
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Producer {
+        #[prost(uint64, tag = "1")]
+        pub id: u64,
+        #[prost(uint32, tag = "2")]
+        pub epoch: u32,
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Participant {
+        #[prost(string, tag = "1")]
+        pub topic: ::prost::alloc::string::String,
+        #[prost(int32, tag = "2")]
+        pub partition: i32,
+        #[prost(uint64, tag = "3")]
+        pub group: u64,
+    }
+    #[derive(Clone, PartialEq, ::prost::Message)]
+    pub struct Participants {
+        #[prost(message, repeated, tag = "1")]
+        pub participants: ::prost::alloc::vec::Vec<Participant>,
+    }
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct End {
+        #[prost(bool, tag = "1")]
+        pub commits: bool,
+        #[prost(bool, tag = "2")]
+        pub raises_epoch: bool,
+    }
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Marker {
+        #[prost(message, optional, tag = "1")]
+        pub end: ::core::option::Option<End>,
+        #[prost(uint32, tag = "2")]
+        pub serial: u32,
+        #[prost(uint32, tag = "3")]
+        pub coordinator_epoch: u32,
+        /// Whether the marker is for the partition's group coordinator, and not for its log.
+        #[prost(bool, tag = "4")]
+        pub is_for_offsets: bool,
+    }
+    /// Transaction states, as Kafka spells them.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct States {
+        #[prost(string, repeated, tag = "1")]
+        pub states: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    }
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Operation {
+        /// The transaction timeout in milliseconds.
+        #[prost(int32, tag = "4")]
+        Init(i32),
+        #[prost(message, tag = "5")]
+        Add(Participants),
+        #[prost(message, tag = "6")]
+        Verify(Participants),
+        #[prost(message, tag = "7")]
+        End(End),
+        #[prost(message, tag = "8")]
+        Abort(super::Done),
+        #[prost(message, tag = "9")]
+        Describe(super::Done),
+        #[prost(message, tag = "10")]
+        List(States),
+        #[prost(message, tag = "11")]
+        Marker(Marker),
+    }
+}
+/// The answer to a `TransactionCall`. It has no outcome if a marker was written.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TransactionReply {
+    #[prost(oneof = "transaction_reply::Outcome", tags = "1, 2, 3, 4, 5, 6")]
+    pub outcome: ::core::option::Option<transaction_reply::Outcome>,
+}
+/// Nested message and enum types in `TransactionReply`.
+pub mod transaction_reply {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Joined {
+        #[prost(uint32, tag = "1")]
+        pub serial: u32,
+        /// The Raft groups of the requested partitions that are not part of the transaction.
+        #[prost(uint64, repeated, tag = "2")]
+        pub missing: ::prost::alloc::vec::Vec<u64>,
+    }
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Listing {
+        #[prost(string, tag = "1")]
+        pub transactional_id: ::prost::alloc::string::String,
+        #[prost(message, optional, tag = "2")]
+        pub producer: ::core::option::Option<super::transaction_call::Producer>,
+        #[prost(string, tag = "3")]
+        pub state: ::prost::alloc::string::String,
+        #[prost(int64, optional, tag = "4")]
+        pub started_ms: ::core::option::Option<i64>,
+    }
+    #[derive(Clone, PartialEq, ::prost::Message)]
+    pub struct Listings {
+        #[prost(message, repeated, tag = "1")]
+        pub listings: ::prost::alloc::vec::Vec<Listing>,
+    }
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Outcome {
+        /// Kafka's error code.
+        #[prost(int32, tag = "1")]
+        Error(i32),
+        #[prost(message, tag = "2")]
+        Owner(super::transaction_call::Producer),
+        #[prost(message, tag = "3")]
+        Joined(Joined),
+        /// The id's state, in the format of its record in `__transaction_state`.
+        #[prost(bytes, tag = "4")]
+        Described(::prost::bytes::Bytes),
+        #[prost(message, tag = "5")]
+        Listed(Listings),
+        #[prost(message, tag = "6")]
+        NeedsProducerId(super::Done),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1094,6 +1230,9 @@ pub struct CommittedOffset {
     pub leader_epoch: i32,
     #[prost(string, tag = "4")]
     pub metadata: ::prost::alloc::string::String,
+    /// Whether the offset was withheld because of `require_stable`.
+    #[prost(bool, tag = "5")]
+    pub is_unstable: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CommittedOffsets {
@@ -1112,6 +1251,9 @@ pub struct OffsetFetch {
     /// The partitions to return offsets for. Absent means all partitions.
     #[prost(message, optional, tag = "4")]
     pub partitions: ::core::option::Option<TopicPartitions>,
+    /// Whether to withhold the offsets that an open transaction may still change.
+    #[prost(bool, tag = "5")]
+    pub require_stable: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct OffsetDelete {

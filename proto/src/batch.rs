@@ -23,8 +23,8 @@
 //! every replica's disk and on to consumers without being copied or getting a new checksum ([`stamped`]). Only a topic
 //! with log append time needs a new checksum, which the leader computes once.
 //!
-//! In reading order: this file ([`BatchHeader`], stamping, splitting), [`error`], and [`record`] (the records of a
-//! decompressed batch). The feature `std` adds `validate` and `scan` (the broker's checks), `append_time`, `view`,
+//! In reading order: this file ([`BatchHeader`], stamping, splitting), [`error`], [`record`] (the records of a
+//! decompressed batch) and [`marker`]. The feature `std` adds `validate` and `scan` (the broker's checks), `append_time`, `view`,
 //! `builder`, [`compact`] (rewriting for compaction) and `compression`.
 
 use crate::cursor::Reader;
@@ -32,9 +32,11 @@ use crate::entry::{BatchInfo, ProducerBatch};
 use crate::ids::{Offset, ProducerId, Term};
 use crate::limits::{BATCH_BYTES_MAX, BATCH_RECORDS_MAX};
 use crate::time::Timestamp;
+use crate::transactions::BatchRole;
 use bytes::Bytes;
 
 pub mod error;
+pub mod marker;
 pub mod record;
 
 #[cfg(feature = "std")]
@@ -79,6 +81,10 @@ pub const MAGIC: u8 = 2;
 
 /// The size of the base offset and batch length fields, which the batch length does not count.
 const LENGTH_COUNTS_FROM: u32 = 12;
+
+/// The attribute bits of a batch that belongs to a transaction, and of a marker.
+const TRANSACTIONAL: u16 = 0x10;
+const CONTROL: u16 = 0x20;
 
 /// A decoded and range-checked batch header. Decoding does not verify the checksum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -192,13 +198,13 @@ impl Attributes {
     /// Returns whether the batch belongs to a transaction.
     #[must_use]
     pub const fn is_transactional(self) -> bool {
-        self.0 & 0x10 != 0
+        self.0 & TRANSACTIONAL != 0
     }
 
     /// Returns whether the batch is a transaction marker instead of data.
     #[must_use]
     pub const fn is_control(self) -> bool {
-        self.0 & 0x20 != 0
+        self.0 & CONTROL != 0
     }
 }
 
@@ -272,7 +278,8 @@ impl BatchHeader {
         bytes
     }
 
-    /// Returns the header fields that a partition needs in order to accept and track the batch.
+    /// Returns the header fields that a partition needs in order to accept and track the batch. For a marker, the
+    /// caller must add the role from [`marker::decode`].
     #[must_use]
     pub const fn info(&self) -> BatchInfo {
         BatchInfo {
@@ -281,6 +288,11 @@ impl BatchHeader {
             base_timestamp: self.base_timestamp,
             max_timestamp: self.max_timestamp,
             producer: self.producer,
+            role: if self.attributes.is_transactional() {
+                BatchRole::Transactional
+            } else {
+                BatchRole::Plain
+            },
         }
     }
 
@@ -369,6 +381,12 @@ pub fn record_count(batch: &[u8]) -> u32 {
 #[must_use]
 pub fn is_compressed(batch: &[u8]) -> bool {
     batch.get(22).is_some_and(|attributes| attributes & 0x7 != 0)
+}
+
+/// Returns whether the header of a validated batch marks it as part of a transaction.
+#[must_use]
+pub fn is_transactional(batch: &[u8]) -> bool {
+    batch.get(22).is_some_and(|attributes| u16::from(*attributes) & TRANSACTIONAL != 0)
 }
 
 /// Returns the first of the consecutive batches in `bytes`, or `None` at the end. Advance by its length to find the

@@ -7,6 +7,7 @@
 //!   3 Producers  see `producers`
 //!   4 TrimTo   u64 offset, u8 reason: 1 age, 2 size
 //!   5 MachineSnapshot  u32 part, u8 1 if it is the last one, and the machine's own bytes; since feature level 3
+//!   6 Producers  with the state of their transactions; since feature level 12
 //! ```
 //!
 //! Integers are little-endian, and each command has exactly one encoding. A new tag or field needs a new version and a
@@ -111,7 +112,8 @@ impl Command {
                 }
             }
             Self::Producers { producers } => {
-                writer.u8(TAG_PRODUCERS);
+                let with_transactions = producers::has_transactions(producers);
+                writer.u8(if with_transactions { TAG_TRANSACTIONAL_PRODUCERS } else { TAG_PRODUCERS });
                 producers::encode(&mut writer, producers);
             }
             Self::MachineSnapshot { part, is_last, state } => {
@@ -134,7 +136,7 @@ impl Command {
             return false;
         }
         match reader.u8() {
-            Ok(TAG_PRODUCERS) => true,
+            Ok(TAG_PRODUCERS | TAG_TRANSACTIONAL_PRODUCERS) => true,
             Ok(TAG_TRIM_TO | TAG_TRIM_BY_RETENTION) => reader.u64() == Ok(next_offset.0),
             Ok(_) | Err(_) => false,
         }
@@ -167,7 +169,14 @@ impl Command {
                 };
                 Self::TrimTo { offset, reason }
             }
-            TAG_PRODUCERS => Self::Producers { producers: producers::decode(&mut reader)?.into() },
+            tag @ (TAG_PRODUCERS | TAG_TRANSACTIONAL_PRODUCERS) => {
+                let with_transactions = tag == TAG_TRANSACTIONAL_PRODUCERS;
+                let producers = producers::decode(&mut reader, with_transactions)?;
+                if producers::has_transactions(&producers) != with_transactions {
+                    return Err(PayloadError::Tag { found: tag });
+                }
+                Self::Producers { producers: producers.into() }
+            }
             TAG_MACHINE_SNAPSHOT => {
                 let part = reader.u32()?;
                 let is_last = match reader.u8()? {
@@ -193,6 +202,7 @@ const TAG_TRIM_TO: u8 = 2;
 const TAG_PRODUCERS: u8 = 3;
 const TAG_TRIM_BY_RETENTION: u8 = 4;
 const TAG_MACHINE_SNAPSHOT: u8 = 5;
+const TAG_TRANSACTIONAL_PRODUCERS: u8 = 6;
 
 const REASON_AGE: u8 = 1;
 const REASON_SIZE: u8 = 2;

@@ -24,6 +24,7 @@ use crate::metadata::MetadataRecord;
 use crate::payload::PayloadError;
 use crate::snapshot::SnapshotPart;
 use crate::time::Timestamp;
+use crate::transactions::BatchRole;
 use alloc::vec::Vec;
 
 pub mod gap;
@@ -115,6 +116,8 @@ pub struct BatchInfo {
     pub max_timestamp: Timestamp,
     /// The producer's id and sequence, if it is idempotent.
     pub producer: Option<ProducerBatch>,
+    /// The part that the batch plays in a transaction. Invariant: `Plain` if there is no producer.
+    pub role: BatchRole,
 }
 
 /// The fields that an idempotent producer sets on a batch (KIP-98).

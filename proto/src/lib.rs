@@ -5,7 +5,7 @@
 //! generated services.
 //!
 //! In reading order: [`ids`], [`time`], [`limits`], [`cursor`], [`entry`], [`metadata`], [`access`], [`payload`],
-//! [`command`], [`producers`], [`batch`], `api`, `peer`.
+//! [`command`], [`producers`], [`transactions`], [`batch`], `api`, `peer`.
 #![cfg_attr(not(feature = "std"), no_std)]
 #![forbid(unsafe_code)]
 
@@ -22,6 +22,7 @@ pub mod metadata;
 pub mod payload;
 pub mod producers;
 pub mod snapshot;
+pub mod transactions;
 
 pub use raftline_model::{access, ids, time};
 

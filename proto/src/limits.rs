@@ -50,7 +50,8 @@ pub const METADATA_RECORDS_MAX: usize = 20_000;
 pub const GROUP_RANGES_MAX: usize = 1 << 18;
 
 /// The maximum idempotent producers tracked per partition. The producer whose last committed batch is earliest in the
-/// log is evicted. That depends only on the log, so every replica evicts the same one.
+/// log is evicted, unless it has an open transaction. That depends only on the log, so every replica evicts the same
+/// one.
 pub const PRODUCERS_MAX: usize = 2_048;
 
 /// The batches remembered per idempotent producer, which is the number that Kafka's clients keep in flight (KIP-98).

@@ -13,6 +13,7 @@ use raftline_proto::entry::{BatchInfo, EntryBody, EntryError, EntryHeader, Entry
 use raftline_proto::ids::{EntryId, GroupId, Index, Offset, ProducerId, Term};
 use raftline_proto::limits::{BATCH_BYTES_MAX, BATCH_RECORDS_MAX, RECORD_HEADERS_MAX};
 use raftline_proto::time::Timestamp;
+use raftline_proto::transactions::BatchRole;
 
 /// Two records as a Kafka client sends them: ("k1", "v1") with a header h=1 at 1700000000000, and (null, "") 5 ms
 /// later. The checksum is left to the caller.
@@ -79,6 +80,7 @@ fn a_reference_batch_is_parsed_and_rebuilt_identically() {
         base_timestamp: Timestamp(1_700_000_000_000),
         max_timestamp: Timestamp(1_700_000_000_005),
         producer: Some(producer),
+        role: BatchRole::Plain,
     };
     assert_eq!(batch::validate(&bytes), Ok(expected));
     assert_eq!((batch::record_count(&bytes), batch::record_count(&bytes[..60])), (2, 0));

@@ -213,7 +213,7 @@ fn commands_match_the_layout() {
         base_sequence: 5,
         last_sequence: 6,
     };
-    let known = ProducerState { id: ProducerId(7), epoch: 8, batches: vec![batch] };
+    let known = ProducerState { id: ProducerId(7), epoch: 8, batches: vec![batch], transaction: None };
     let producers = Command::Producers { producers: [known.clone()].into() };
     let by_hand: [&[u8]; 9] = [
         &[1, 0, 3],
@@ -263,8 +263,12 @@ fn producer_state_must_be_ordered_and_within_limits() {
         base_sequence: 0,
         last_sequence: 0,
     };
-    let producer =
-        |id, batches: Vec<RememberedBatch>| ProducerState { id: ProducerId(id), epoch: 0, batches };
+    let producer = |id, batches: Vec<RememberedBatch>| ProducerState {
+        id: ProducerId(id),
+        epoch: 0,
+        batches,
+        transaction: None,
+    };
     let decoded = |producers: Vec<ProducerState>| {
         Command::decode(&Command::Producers { producers: producers.into() }.encode())
     };

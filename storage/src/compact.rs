@@ -25,6 +25,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use raftline_proto::ids::{Index, Offset, Position};
 use raftline_proto::time::Timestamp;
+use raftline_proto::transactions::AbortedRange;
 use std::collections::VecDeque;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -69,6 +70,7 @@ pub struct Compaction<D: Disk> {
     before: (Index, Offset),
     /// The segments to rewrite, in log order.
     pieces: Vec<InputSegment>,
+    aborted: Box<[AbortedRange]>,
     cancelled: Arc<AtomicBool>,
 }
 
@@ -168,6 +170,7 @@ impl<D: Disk> Log<D> {
             rule,
             before,
             pieces: self.segments[..=last].iter().map(piece).collect(),
+            aborted: Box::default(),
             cancelled: Arc::new(AtomicBool::new(false)),
         }))
     }
@@ -216,6 +219,13 @@ impl<D: Disk> Log<D> {
 }
 
 impl<D: Disk> Compaction<D> {
+    /// Sets the aborted transactions, whose records the job removes. Any other transaction with a batch in the
+    /// compacted range must be committed.
+    #[must_use]
+    pub fn with_aborted(self, aborted: Box<[AbortedRange]>) -> Self {
+        Self { aborted, ..self }
+    }
+
     /// Returns a flag that cancels the job at its next batch when set to true.
     #[must_use]
     pub fn canceller(&self) -> Arc<AtomicBool> {

@@ -88,6 +88,7 @@ const MODULE_LAYERS: [ModuleLayers; 2] = [
             ("runtime", &["machine"]),
             ("consumer_groups", &["machine"]),
             ("tables", &["machine"]),
+            ("transactions", &["machine"]),
         ],
         shared: &["fields", "limits"],
     },

@@ -196,7 +196,11 @@ pub(crate) fn produce(place: PartitionName<'_>, found: &ProduceError) -> Error {
                  been written: an idempotent producer can send it again"
             ),
         ),
-        ProduceError::Busy => busy(),
+        ProduceError::Busy | ProduceError::Unverified => busy(),
+        ProduceError::TransactionState => error(
+            ErrorCode::InvalidRequest,
+            format!("the producer has an open transaction in {place}, so its batches must be transactional"),
+        ),
         ProduceError::DiskFull { free_bytes, reserve_bytes } => error(
             ErrorCode::DiskFull,
             format!(

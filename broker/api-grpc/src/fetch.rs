@@ -14,6 +14,7 @@ use raftline_proto::api::{
 use raftline_proto::batch::BatchHeader;
 use raftline_proto::ids::{GroupId, Offset};
 use raftline_proto::time::Timestamp;
+use raftline_proto::transactions::Isolation;
 use raftline_services::admission::{Admitted, Denied};
 use raftline_services::partitions::{Fetch, FetchedBatches, FoundOffset};
 use raftline_services::request::RequestContext;
@@ -211,6 +212,7 @@ async fn read(
         deadline: broker.clock.after(wait),
         served_by: if freshness == Consistency::Default { ServedBy::Leader } else { ServedBy::AnyReplica },
         known_term: None,
+        isolation: Isolation::ReadUncommitted,
     };
     let found = tokio::select! {
         found = broker.partitions.fetch(fetch) => found,

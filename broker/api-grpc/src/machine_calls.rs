@@ -26,8 +26,14 @@ pub(crate) fn replies(
             if let Err(why) = broker.identity.check_cluster(&batch.cluster_name) {
                 return Poll::Ready(Some(Err(Status::failed_precondition(why))));
             }
-            for Call { id, group, request } in batch.calls {
-                let answering = broker.tables.answer_forwarded(GroupId(group), request);
+            for Call { id, group, request, is_transactional } in batch.calls {
+                let answering = match is_transactional {
+                    true => Arc::clone(&broker.transactions)
+                        .answer_forwarded(GroupId(group), request)
+                        .boxed()
+                        .left_future(),
+                    false => broker.tables.answer_forwarded(GroupId(group), request).right_future(),
+                };
                 pending.push(answering.map(move |answer| Reply { id, answer }));
             }
         }

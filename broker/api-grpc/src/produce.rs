@@ -20,6 +20,7 @@ use raftline_services::partitions::{
 use raftline_services::request::RequestContext;
 use raftline_shard::controller::internal_topics::is_internal;
 use raftline_shard::types::Durability;
+use raftline_shard::types::Precondition;
 use std::collections::HashMap;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -259,7 +260,8 @@ impl ProduceReader {
         self.in_flight_requests.lock().insert(tag, in_flight);
         let sink = ReplySink::Stream { replies: self.decided.clone(), tag };
         let sink = ReplySink::Holding(Box::new(sink), Arc::new((permit, share)));
-        let append = Append { group, bytes, info, durability, deadline, arrival };
+        let append =
+            Append { group, bytes, info, durability, deadline, arrival, precondition: Precondition::None };
         partitions.append(writable, append, sink).await.map_err(|_| {
             self.in_flight_requests.lock().remove(&tag);
             errors::stopping()

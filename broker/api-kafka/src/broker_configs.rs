@@ -124,6 +124,18 @@ fn startup_configs(listener: &ListenerState) -> Vec<ConfigRow> {
             LONG,
             "How often expired offsets are deleted (--offsets-retention-check-interval-ms).",
         ),
+        (
+            "transaction.max.timeout.ms",
+            ms(broker.transactions.config.timeout_max),
+            INT,
+            "The longest transaction timeout that a producer may request (--transaction-timeout-max-ms).",
+        ),
+        (
+            "transactional.id.expiration.ms",
+            ms(broker.transactions.config.id_expiration),
+            INT,
+            "How long an unused transactional id is kept (--transactional-id-expiration-ms).",
+        ),
     ];
     let image = broker.view.image();
     if let Some(record) = image.brokers.get(&node).filter(|record| !record.kafka.is_empty()) {

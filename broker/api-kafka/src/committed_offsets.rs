@@ -109,7 +109,7 @@ pub(crate) async fn delete(
 }
 
 /// Returns the topics whose offsets the client may not change.
-fn denied<'a>(
+pub(crate) fn denied<'a>(
     listener: &ListenerState,
     call: &Call,
     topics: impl Iterator<Item = &'a TopicName>,
@@ -117,31 +117,36 @@ fn denied<'a>(
     topics.filter(|name| listener.require_topic(call, Operation::Read, name).is_err()).cloned().collect()
 }
 
-fn topic_partition(topic: &TopicName, partition: i32) -> TopicPartition {
+pub(crate) fn topic_partition(topic: &TopicName, partition: i32) -> TopicPartition {
     TopicPartition { topic: topic.to_string(), partition }
 }
 
 /// The error code of each partition of a request, in request order.
-struct Codes {
+pub(crate) struct Codes {
     each: VecDeque<i16>,
     /// The code for every partition, if the whole request failed.
     all: i16,
 }
 
 impl Codes {
-    fn next(&mut self) -> i16 {
+    /// Returns the same code for every partition.
+    pub(crate) const fn all(code: i16) -> Self {
+        Self { each: VecDeque::new(), all: code }
+    }
+
+    pub(crate) fn next(&mut self) -> i16 {
         self.each.pop_front().unwrap_or(self.all)
     }
 }
 
-fn codes(answer: Result<GroupResponse, GroupError>) -> Codes {
+pub(crate) fn codes(answer: Result<GroupResponse, GroupError>) -> Codes {
     match answer {
         Ok(GroupResponse::Partitions(outcomes)) => {
             let each = outcomes.into_iter().map(|outcome| outcome.error.map_or(OK, |error| error.code()));
             Codes { each: each.collect(), all: OK }
         }
-        Ok(other) => Codes { each: VecDeque::new(), all: unexpected(&other) },
-        Err(error) => Codes { each: VecDeque::new(), all: error.code() },
+        Ok(other) => Codes::all(unexpected(&other)),
+        Err(error) => Codes::all(error.code()),
     }
 }
 
@@ -163,6 +168,7 @@ pub(crate) async fn fetch(
                 group: group.group_id.to_string(),
                 member_id: owned(group.member_id.as_ref()),
                 member_epoch: group.member_epoch,
+                require_stable: request.require_stable,
                 partitions: partitions.map(|topics| topic_partitions(&topics)),
             };
             let response = OffsetFetchResponseGroup::default().with_group_id(group.group_id);
@@ -190,6 +196,7 @@ pub(crate) async fn fetch(
         group: request.group_id.to_string(),
         member_id: None,
         member_epoch: -1,
+        require_stable: request.require_stable,
         partitions: topics.as_ref().map(|topics| topic_partitions(topics)),
     };
     let response = OffsetFetchResponse::default();
@@ -242,11 +249,12 @@ async fn fetch_group_offsets(
     let is_of_all = asked.partitions.is_none();
     let judge = |found: FetchedOffset| {
         let topic = &found.topic_partition.topic;
+        let code = if found.is_unstable { ErrorCode::UnstableOffsetCommit.code() } else { OK };
         if is_of_all {
-            return listener.broker.admission.may_see_topic(&call.context, topic).then_some((found, OK));
+            return listener.broker.admission.may_see_topic(&call.context, topic).then_some((found, code));
         }
         Some(match listener.require_topic(call, Operation::Describe, topic) {
-            Ok(()) => (found, OK),
+            Ok(()) => (found, code),
             Err(_) => {
                 (FetchedOffset { offset: -1, leader_epoch: -1, metadata: String::new(), ..found }, DENIED)
             }
@@ -275,7 +283,7 @@ fn by_topic<T>(
     topics.into_iter().map(|(topic, partitions)| make(TopicName(text(topic)), partitions)).collect()
 }
 
-const DENIED: i16 = ErrorCode::TopicAuthorizationFailed.code();
+pub(crate) const DENIED: i16 = ErrorCode::TopicAuthorizationFailed.code();
 const ERROR_FROM: i16 = 2;
 const EPOCHS_FROM: i16 = 5;
 const GROUPS_FROM: i16 = 8;

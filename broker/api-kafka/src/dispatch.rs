@@ -5,12 +5,13 @@ use super::listener::ListenerState;
 use super::{
     acls, committed_offsets, config_resources, configs, consumer_protocol, deletion, elections, fetch,
     groups, log_dirs, metadata, offsets, produce, quorum, quotas, reassignments, sasl, topic_pages, topics,
-    unregister_broker, users,
+    transaction_admin, transactions, unregister_broker, users,
 };
 use raftline_kafka::api::{Api, ServedApis};
-use raftline_kafka::api_versions::ApiVersionsRequest;
+use raftline_kafka::api_versions::{ApiVersionsRequest, Features};
 use raftline_kafka::messages::Body;
 use raftline_services::request::Work;
+use raftline_shard::limits::TRANSACTIONS_LEVEL;
 use std::sync::Arc;
 
 /// The properties of an API, apart from its handler.
@@ -92,8 +93,13 @@ apis! {
     CreateTopics: topics::create, Alter, RunsToCompletion;
     DeleteTopics: topics::delete, Alter, RunsToCompletion;
     DeleteRecords: deletion::delete, Alter, RunsToCompletion;
-    InitProducerId: topics::init_producer, Produce, EndsWithClient;
+    InitProducerId: transactions::init_producer, Produce, EndsWithClient;
     OffsetForLeaderEpoch: offsets::of_leader_epochs, Describe, EndsWithClient;
+    AddPartitionsToTxn: transactions::add_partitions, Produce, EndsWithClient;
+    AddOffsetsToTxn: transactions::add_offsets, Produce, EndsWithClient;
+    EndTxn: transactions::end, Produce, EndsWithClient;
+    WriteTxnMarkers: transaction_admin::abort, Alter, RunsToCompletion;
+    TxnOffsetCommit: transactions::commit_offsets, Groups, EndsWithClient;
     DescribeAcls: acls::describe, Describe, EndsWithClient;
     CreateAcls: acls::create, Alter, RunsToCompletion;
     DeleteAcls: acls::delete, Alter, RunsToCompletion;
@@ -114,7 +120,10 @@ apis! {
     AlterUserScramCredentials: users::alter, Alter, RunsToCompletion;
     DescribeQuorum: quorum::describe, Describe, EndsWithClient;
     DescribeCluster: metadata::describe_cluster, Describe, EndsWithClient;
+    DescribeProducers: transaction_admin::describe_producers, Describe, EndsWithClient;
     UnregisterBroker: unregister_broker::unregister, Alter, RunsToCompletion;
+    DescribeTransactions: transaction_admin::describe, Describe, EndsWithClient;
+    ListTransactions: transaction_admin::list, Describe, EndsWithClient;
     ConsumerGroupHeartbeat: consumer_protocol::heartbeat, Groups, EndsWithClient;
     ConsumerGroupDescribe: consumer_protocol::describe, Describe, EndsWithClient;
     ListConfigResources: config_resources::list, Describe, EndsWithClient;
@@ -133,6 +142,7 @@ async fn versions(listener: &ListenerState, call: &Call, request: ApiVersionsReq
         error,
         call.throttle_ms(),
         SERVED,
+        Features { has_transactions: listener.broker.view.image().feature_level >= TRANSACTIONS_LEVEL },
     )]))
 }
 

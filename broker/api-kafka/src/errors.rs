@@ -12,9 +12,6 @@ pub(crate) const OK: i16 = ErrorCode::None.code();
 /// A Kafka error code and its message.
 pub(crate) type KafkaError = (ErrorCode, String);
 
-/// The error message for clients that have a transactional id.
-pub(crate) const NO_TRANSACTIONS: &str = "transactions are not supported: produce without transactional.id";
-
 /// Returns the code for a failed produce. All codes are retriable, except those that concern the batch itself.
 pub(crate) fn produce(found: &ProduceError) -> ErrorCode {
     match found {
@@ -24,7 +21,8 @@ pub(crate) fn produce(found: &ProduceError) -> ErrorCode {
         | ProduceError::LeadershipLost { .. }
         | ProduceError::Stopping => ErrorCode::NotLeaderOrFollower,
         ProduceError::TimedOut => ErrorCode::RequestTimedOut,
-        ProduceError::Busy => ErrorCode::NotEnoughReplicas,
+        ProduceError::Busy | ProduceError::Unverified => ErrorCode::NotEnoughReplicas,
+        ProduceError::TransactionState => ErrorCode::InvalidTxnState,
         ProduceError::DiskFull { .. } => ErrorCode::KafkaStorageError,
         ProduceError::TooLarge { .. } => ErrorCode::MessageTooLarge,
         ProduceError::OutOfOrderSequence { .. } => ErrorCode::OutOfOrderSequenceNumber,

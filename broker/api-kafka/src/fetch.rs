@@ -7,13 +7,15 @@ use super::{errors, metadata};
 use crate::limits;
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::fetch::{
-    FetchPartition, FetchPartitionResponse, FetchRequest, FetchResponse, FetchTopicResponse, Isolation,
+    AbortedTransaction, FetchPartition, FetchPartitionResponse, FetchRequest, FetchResponse,
+    FetchTopicResponse, Isolation,
 };
 use raftline_kafka::kafka_protocol::protocol::StrBytes;
 use raftline_kafka::uuid::Uuid;
 use raftline_proto::access::{Operation, QuotaKind};
 use raftline_proto::ids::{Term, TopicId};
 use raftline_proto::metadata::PartitionRecord;
+use raftline_proto::transactions::AbortedRange;
 use raftline_services::admission::trace;
 use raftline_services::partitions::NotHosted;
 use raftline_services::partitions::fetches::{FetchLimits, PartitionFetch, ReadRoute};
@@ -47,7 +49,8 @@ async fn handle_fetch(
     let bytes_max = bytes(bytes_max)
         .min(limits::KAFKA_FETCH_BYTES_MAX)
         .min(listener.broker.admission.fetch_bytes_max(&call.context));
-    let (topics, mut reads) = reads(listener, call, partitions, bytes_max, &rack_id);
+    let shared = SharedOptions { bytes_max, rack: &rack_id, isolation };
+    let (topics, mut reads) = reads(listener, call, partitions, shared);
     // If any partition has an error, respond at once.
     let waits = !wait.is_zero() && reads.iter().all(|read| read.fetch.is_ok());
     let deadline = waits.then(|| listener.broker.clock.after(wait));
@@ -73,14 +76,21 @@ async fn handle_fetch(
     Ok(encode(listener, call, told))
 }
 
+/// The options of a fetch that apply to all its partitions.
+#[derive(Clone, Copy)]
+struct SharedOptions<'a> {
+    bytes_max: u64,
+    rack: &'a str,
+    isolation: Isolation,
+}
+
 /// Prepares the read of each partition. Also returns the name or id by which the request identified each partition's
 /// topic.
 fn reads(
     listener: &ListenerState,
     call: &Call,
     partitions: Vec<fetch_sessions::RequestedPartition>,
-    bytes_max: u64,
-    rack: &str,
+    shared: SharedOptions<'_>,
 ) -> (Vec<TopicKey>, Vec<PartitionRead>) {
     let image = listener.broker.view.image();
     let mut last: Option<(TopicKey, Result<&TopicImage, ErrorCode>)> = None;
@@ -93,7 +103,7 @@ fn reads(
                 known
             }
         };
-        (topic, PartitionRead::new(listener, (partition, bytes_max, rack), known))
+        (topic, PartitionRead::new(listener, (partition, shared), known))
     });
     reads.unzip()
 }
@@ -167,7 +177,7 @@ struct PartitionRead {
 impl PartitionRead {
     fn new(
         listener: &ListenerState,
-        (wanted, bytes_max, rack): (FetchPartition, u64, &str),
+        (wanted, shared): (FetchPartition, SharedOptions<'_>),
         topic: Result<&TopicImage, ErrorCode>,
     ) -> Self {
         let topic = match topic {
@@ -175,7 +185,7 @@ impl PartitionRead {
             Err(error) => return Self { wanted, record: None, fetch: Err(error) },
         };
         let (record, fetch) = match listener.broker.partitions.find(topic, wanted.index) {
-            Ok(record) => (Some(record), Self::begin(listener, record, (wanted, bytes_max, rack))),
+            Ok(record) => (Some(record), Self::begin(listener, record, (wanted, shared))),
             Err(NotHosted::Elsewhere(record)) => (Some(record), Err(ErrorCode::NotLeaderOrFollower)),
             Err(NotHosted::Unknown) => {
                 (None, Err(listener.missing_partition(ErrorCode::UnknownTopicOrPartition)))
@@ -187,7 +197,7 @@ impl PartitionRead {
     fn begin(
         listener: &ListenerState,
         record: &PartitionRecord,
-        (wanted, bytes_max, rack): (FetchPartition, u64, &str),
+        (wanted, SharedOptions { bytes_max, rack, isolation }): (FetchPartition, SharedOptions<'_>),
     ) -> Result<PartitionFetch, ErrorCode> {
         metadata::check_epoch(listener, record, wanted.current_leader_epoch)?;
         Ok(PartitionFetch {
@@ -196,6 +206,7 @@ impl PartitionRead {
             bytes_max: u64::try_from(wanted.bytes_max).unwrap_or(0).min(bytes_max).max(1),
             route: listener.broker.liveness.read_route(record, rack),
             known_term: wanted.current_leader_epoch.and_then(|epoch| u64::try_from(epoch).ok()).map(Term),
+            isolation,
             found: None,
         })
     }
@@ -220,9 +231,15 @@ impl PartitionRead {
         match found {
             Ok(found) => FetchPartitionResponse {
                 high_watermark: Some(found.high_watermark),
-                last_stable_offset: Some(found.high_watermark),
+                last_stable_offset: Some(found.last_stable_offset),
                 log_start_offset: Some(found.start_offset),
-                aborted_transactions: (isolation == Isolation::ReadCommitted).then(Vec::new),
+                aborted_transactions: (isolation == Isolation::ReadCommitted).then(|| {
+                    let aborted = |range: &AbortedRange| AbortedTransaction {
+                        producer_id: range.producer.0.cast_signed(),
+                        first_offset: range.first,
+                    };
+                    found.aborted.iter().map(aborted).collect()
+                }),
                 preferred_read_replica,
                 records: found.batches,
                 ..FetchPartitionResponse::of_error(index, ErrorCode::None)

@@ -2,9 +2,10 @@
 //! groups.
 
 use super::call::Call;
-use super::errors::{NO_TRANSACTIONS, OK};
+use super::errors::OK;
 use super::listener::{ListenerState, text};
 use super::metadata;
+use super::transactions;
 use bytes::Bytes;
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::kafka_protocol::messages::describe_groups_response::{
@@ -30,15 +31,7 @@ use raftline_proto::access::{Operation, Resource};
 use raftline_services::audit::{self, changes};
 use raftline_shard::controller::internal_topics;
 
-/// Logs which client attempted a transaction, because the client itself may show only an error code.
-pub(crate) fn warn_of_transactions(listener: &ListenerState, call: &Call) {
-    let client = &*call.context.client_id;
-    if listener.transactional.admit(client, listener.broker.clock.monotonic()) {
-        tracing::warn!(peer = call.context.address.map(tracing::field::display), client, "{NO_TRANSACTIONS}");
-    }
-}
-
-/// Handles FindCoordinator. The first request creates the internal offsets topic.
+/// Handles FindCoordinator. The first request creates the internal topic.
 pub(crate) async fn find(
     listener: &ListenerState,
     call: &Call,
@@ -50,15 +43,11 @@ pub(crate) async fn find(
     for key in keys {
         let found = match request.key_type {
             GROUPS => group_coordinator(listener, call, &key).await,
-            // Transactions are not supported. As in InitProducerId, the code is fatal for every client and does not
-            // suggest an ACL problem.
-            TRANSACTIONS => {
-                warn_of_transactions(listener, call);
-                listener
-                    .require(call, Operation::Describe, Resource::transactional_id(&key))
-                    .and(Err((ErrorCode::InvalidRequest, NO_TRANSACTIONS.to_owned())))
-            }
-            _ => Err((ErrorCode::InvalidRequest, "only group coordinators are supported".to_owned())),
+            TRANSACTIONS => transactions::coordinator(listener, call, &key).await,
+            _ => Err((
+                ErrorCode::InvalidRequest,
+                "only group and transaction coordinators are supported".to_owned(),
+            )),
         };
         coordinators.push((key, found));
     }

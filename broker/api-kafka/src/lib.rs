@@ -4,7 +4,8 @@
 //! `dispatch` (the table of APIs and handlers), `call` (a handler's input and output), `listener` (the state that
 //! handlers share), `errors`, `metadata`, `topic_pages`, `produce`, `fetch_sessions`, `fetch`, `offsets`, `deletion`,
 //! `topics`, `reassignments`, `elections`, `configs`, `log_dirs`, `groups`, `consumer_protocol`, `committed_offsets`,
-//! `acls`, `users`, `quotas`. Before any handler runs, a connection passes `sasl` and a request passes `permissions`.
+//! `transactions`, `transaction_admin`, `acls`, `users`, `quotas`. Before any handler runs, a connection passes `sasl`
+//! and a request passes `permissions`.
 //!
 //! Batches are validated once, on arrival, and never re-encoded. A batch is written from the request frame to the log,
 //! and from the log's memory map to the socket.
@@ -38,6 +39,8 @@ mod sasl;
 mod sequence_gaps;
 mod topic_pages;
 mod topics;
+mod transaction_admin;
+mod transactions;
 mod unregister_broker;
 mod users;
 

@@ -67,3 +67,6 @@ pub const LOGIN_REQUESTS_MAX: u32 = 8;
 pub const MUTE_MAX: Duration = Duration::from_secs(60);
 
 const _: () = assert!(KAFKA_SESSION_BYTES_MAX <= KAFKA_SESSIONS_BYTES_MAX);
+
+/// The maximum memory of the compiled regular expression in a ListTransactions request.
+pub const ID_PATTERN_BYTES_MAX: usize = 1 << 20;

@@ -30,7 +30,7 @@ pub(crate) struct ListenerState {
     pub(crate) connections: Arc<AtomicU64>,
     /// Rate limit for log lines that clients can trigger.
     pub(crate) log_limit: Arc<LogLimit>,
-    /// Limits the warnings about transactional clients to one per client in each interval, because such clients retry
+    /// Limits the warnings about rejected transactional clients to one per client in each interval, because such clients retry
     /// endlessly.
     pub(crate) transactional: Arc<KeyedLogLimit>,
     /// The addresses of all listeners, used to explain the mistake to a client that connects with the wrong protocol.

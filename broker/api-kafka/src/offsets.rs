@@ -30,6 +30,7 @@ pub(crate) async fn list(
     call: &Call,
     request: ListOffsetsRequest,
 ) -> ListOffsetsResponse {
+    let reads_committed = request.isolation_level == 1;
     let version = call.version();
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
@@ -39,8 +40,15 @@ pub(crate) async fn list(
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for wanted in topic.partitions {
             let answer = ListOffsetsPartitionResponse::default().with_partition_index(wanted.partition_index);
-            let found =
-                async { list_partition_offset(listener, version, image.clone()?.as_deref(), &wanted).await };
+            let found = async {
+                list_partition_offset(
+                    listener,
+                    (version, reads_committed),
+                    image.clone()?.as_deref(),
+                    &wanted,
+                )
+                .await
+            };
             partitions.push(match found.await {
                 Ok(found) => answer
                     .with_error_code(OK)
@@ -128,7 +136,7 @@ struct OffsetFound {
 
 async fn list_partition_offset(
     listener: &ListenerState,
-    version: i16,
+    (version, reads_committed): (i16, bool),
     topic: Option<&TopicImage>,
     wanted: &ListOffsetsPartition,
 ) -> Result<OffsetFound, ErrorCode> {
@@ -138,6 +146,7 @@ async fn list_partition_offset(
     let record = metadata::hosted_partition(listener, topic, wanted.partition_index)?;
     metadata::check_epoch(listener, record, Some(wanted.current_leader_epoch))?;
     let query = match wanted.timestamp {
+        LATEST if reads_committed => OffsetQuery::LastStable,
         LATEST => OffsetQuery::Latest,
         // There is no tiered storage, so the earliest local offset is the earliest offset.
         EARLIEST | EARLIEST_LOCAL => OffsetQuery::Earliest,
@@ -151,6 +160,16 @@ async fn list_partition_offset(
     // The leader may have changed while the request waited.
     metadata::check_epoch(listener, record, Some(wanted.current_leader_epoch))?;
     let found = found.map_err(errors::overloaded)?.map_err(|found| errors::fetch(&found))?;
+    let found = match found {
+        FoundOffset::Record(offset, _) if reads_committed => {
+            let stable = listener.broker.partitions.peek_offset(record.group, OffsetQuery::LastStable).await;
+            match stable.map_err(|found| errors::fetch(&found))? {
+                FoundOffset::End(next) if next <= offset => FoundOffset::None { next },
+                _ => found,
+            }
+        }
+        found => found,
+    };
     let epoch = metadata::leader(listener, record).epoch;
     Ok(match found {
         FoundOffset::End(offset) => OffsetFound { offset: Some(offset), timestamp: None, epoch },

@@ -5,7 +5,9 @@ use super::errors::KafkaError;
 use super::listener::ListenerState;
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::messages::Body;
-use raftline_proto::access::Operation::{Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read};
+use raftline_proto::access::Operation::{
+    Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write,
+};
 use raftline_proto::access::{Operation, Resource, ResourceType};
 use raftline_services::admission::permissions::Denial;
 
@@ -22,6 +24,7 @@ pub(crate) fn required_by_request(body: &Body) -> Option<(Operation, Resource<'_
         | Body::AlterUserScramCredentials(_)
         | Body::AlterPartitionReassignments(_)
         | Body::ElectLeaders(_)
+        | Body::WriteTxnMarkers(_)
         | Body::UnregisterBroker(_) => (Alter, Resource::CLUSTER),
         Body::DescribeClientQuotas(_) | Body::ListConfigResources(_) => (DescribeConfigs, Resource::CLUSTER),
         Body::AlterClientQuotas(_) => (AlterConfigs, Resource::CLUSTER),
@@ -33,9 +36,19 @@ pub(crate) fn required_by_request(body: &Body) -> Option<(Operation, Resource<'_
         Body::ConsumerGroupHeartbeat(request) => (Read, Resource::group(&request.group_id)),
         Body::OffsetCommit(request) => (Read, Resource::group(&request.group_id)),
         Body::OffsetDelete(request) => (Delete, Resource::group(&request.group_id)),
+        Body::EndTxn(request) => (Write, Resource::transactional_id(&request.transactional_id)),
+        // The handlers of these three also check the topics or the group.
+        Body::AddPartitionsToTxn(request) => {
+            (Write, Resource::transactional_id(&request.v3_and_below_transactional_id))
+        }
+        Body::AddOffsetsToTxn(request) => (Write, Resource::transactional_id(&request.transactional_id)),
+        Body::TxnOffsetCommit(request) => (Write, Resource::transactional_id(&request.transactional_id)),
         // These return a result per resource, so their handlers check each resource.
         Body::Produce(_)
         | Body::InitProducerId(_)
+        | Body::DescribeProducers(_)
+        | Body::DescribeTransactions(_)
+        | Body::ListTransactions(_)
         | Body::Fetch(_)
         | Body::ListOffsets(_)
         | Body::OffsetForLeaderEpoch(_)

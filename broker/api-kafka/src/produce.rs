@@ -1,8 +1,9 @@
 //! Produce: batches are appended in order of arrival, and the response is sent once every partition has a result.
 
+mod transactional;
+
 use super::call::{Call, CloseReason, EncodedResponse, ResponseFrames};
-use super::errors::{self, NO_TRANSACTIONS};
-use super::groups::warn_of_transactions;
+use super::errors;
 use super::listener::{ListenerState, text};
 use super::metadata;
 use crate::limits;
@@ -20,13 +21,14 @@ use raftline_proto::batch::{BatchError, BatchHeader, is_compressed};
 use raftline_proto::ids::{GroupId, TopicId};
 use raftline_proto::metadata::PartitionRecord;
 use raftline_proto::time::Monotonic;
+use raftline_proto::transactions::BatchRole;
 use raftline_services::batches::scan::ScanBudget;
 use raftline_services::batches::{BatchRefusal, OVER_BUDGET, SCHEMAS_UNDECIDED};
 use raftline_services::partitions::{Append, NotHosted, OutReply, Permits, ReplySink, Writable, produced};
 use raftline_services::request::Arrival;
 use raftline_shard::image::TopicImage;
 use raftline_shard::topic_configs::{TimestampType, durability, timestamp_type};
-use raftline_shard::types::{Durability, ProduceError, Produced};
+use raftline_shard::types::{Durability, Precondition, ProduceError, Produced};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,13 +46,9 @@ pub(crate) async fn submit(
     let millis = u64::try_from(request.timeout_ms).unwrap_or(0);
     let wait =
         Duration::from_millis(millis).clamp(limits::KAFKA_PRODUCE_TIMEOUT_MIN, limits::PRODUCE_TIMEOUT_MAX);
-    let transactional = request.transactional_id.is_some();
-    if transactional {
-        warn_of_transactions(listener, call);
-    }
     let terms = ProduceParams {
         acks,
-        transactional,
+        transactional: request.transactional_id.is_some(),
         version,
         deadline: listener.broker.clock.after(wait),
         permits: call.permits.clone(),
@@ -77,11 +75,15 @@ pub(crate) async fn submit(
                     partition.index,
                     error,
                 ))),
-                None => begin(listener, &terms, &mut work, image.as_deref(), partition).await,
+                None => begin(listener, &terms, &mut work, image.as_ref(), partition).await,
             });
         }
         // Copy the name: the original would keep the whole request in memory until the client reads the response.
         topics.push((text(topic.name.to_string()), topic.id, image.map(|image| image.id), waiting));
+    }
+    if let Some(id) = &request.transactional_id {
+        let waiting = topics.iter_mut().flat_map(|(.., waiting)| waiting).collect();
+        Box::pin(transactional::admit(listener, &terms, id, waiting)).await;
     }
     let (listener, gaps, context) = (Arc::clone(listener), Arc::clone(&call.gaps), Arc::clone(&call.context));
     EncodedResponse(Box::pin(async move {
@@ -121,27 +123,28 @@ struct RequestWork<'a> {
     compressed: BTreeSet<GroupId>,
 }
 
-/// One partition's batch in a produce request. It is either already rejected, or waiting for the result of its append.
+/// One partition's batch in a produce request. It is rejected, or waits for its verification or its append.
 enum PendingPartition {
     Decided(Box<ProducePartitionResponse>),
-    Asked { index: i32, record: PartitionRecord, times: TimestampType, reply: oneshot::Receiver<OutReply> },
+    /// A valid transactional batch that must still be admitted to its transaction.
+    Unverified(Box<transactional::ValidBatch>),
+    Asked {
+        index: i32,
+        record: PartitionRecord,
+        times: TimestampType,
+        reply: oneshot::Receiver<OutReply>,
+    },
 }
 
 async fn begin(
     listener: &ListenerState,
     terms: &ProduceParams,
     work: &mut RequestWork<'_>,
-    topic: Option<&TopicImage>,
+    topic: Option<&Arc<TopicImage>>,
     partition: ProducePartition,
 ) -> PendingPartition {
     let index = partition.index;
-    let refused = |error, why: String| {
-        let message = (!why.is_empty()).then(|| text(why));
-        PendingPartition::Decided(Box::new(ProducePartitionResponse {
-            message,
-            ..ProducePartitionResponse::of_error(index, error)
-        }))
-    };
+    let refused = |error, why| PendingPartition::refused(index, error, why);
     let Some(topic) = topic else {
         return refused(listener.missing_partition(unknown(terms.version)), String::new());
     };
@@ -156,15 +159,11 @@ async fn begin(
             return refused(listener.missing_partition(ErrorCode::UnknownTopicOrPartition), String::new());
         }
     };
-    if terms.transactional {
-        return refused(ErrorCode::InvalidRequest, NO_TRANSACTIONS.into());
-    }
     let durability = match requested_durability(terms.acks, &topic.configs) {
         Ok(durability) => durability,
         Err(why) => return refused(ErrorCode::InvalidRequiredAcks, why),
     };
     let bytes = partition.records.unwrap_or_default();
-    let partitions = &listener.broker.partitions;
     if is_compressed(&bytes) && !work.compressed.insert(record.group) {
         return refused(ErrorCode::InvalidRequest, REPEATED_PARTITION.into());
     }
@@ -199,20 +198,39 @@ async fn begin(
     if !is_here {
         return PendingPartition::Decided(Box::new(not_leader(listener, index, record)));
     }
+    let (group, deadline, arrival) = (record.group, terms.deadline, terms.arrival.clone());
+    let (bytes, precondition) = (detached(bytes), Precondition::None);
+    let append = Append { group, bytes, info, precondition, durability, deadline, arrival };
+    match (info.role, terms.transactional) {
+        (BatchRole::Plain, _) => send(listener, terms, (writable, index, record), append).await,
+        (_, false) => refused(error_code(&BatchError::Transactional), BatchError::Transactional.to_string()),
+        (_, true) => {
+            let (topic, record) = (Arc::clone(topic), record.clone());
+            PendingPartition::Unverified(Box::new(transactional::ValidBatch { topic, index, record, append }))
+        }
+    }
+}
+
+/// Submits a valid batch to its shard.
+async fn send(
+    listener: &ListenerState,
+    terms: &ProduceParams,
+    (topic, index, record): (Writable<'_>, i32, &PartitionRecord),
+    append: Append,
+) -> PendingPartition {
     let (sender, reply) = oneshot::channel();
-    let (group, deadline) = (record.group, terms.deadline);
-    let append =
-        Append { group, bytes: detached(bytes), info, durability, deadline, arrival: terms.arrival.clone() };
     let mut sink = ReplySink::One(sender);
     if let Some(permits) = terms.permits.clone() {
         sink = ReplySink::Holding(Box::new(sink), permits);
     }
-    match partitions.append(writable, append, sink).await {
+    match listener.broker.partitions.append(topic, append, sink).await {
         Ok(()) => {
-            let times = timestamp_type(&topic.configs);
+            let times = timestamp_type(&topic.topic().configs);
             PendingPartition::Asked { index, record: record.clone(), times, reply }
         }
-        Err(_) => refused(ErrorCode::NotLeaderOrFollower, "the broker is stopping".into()),
+        Err(_) => {
+            PendingPartition::refused(index, ErrorCode::NotLeaderOrFollower, "the broker is stopping".into())
+        }
     }
 }
 
@@ -239,25 +257,43 @@ fn detached(bytes: Bytes) -> Bytes {
 }
 
 impl PendingPartition {
+    fn refused(index: i32, error: ErrorCode, why: String) -> Self {
+        let message = (!why.is_empty()).then(|| text(why));
+        Self::Decided(Box::new(ProducePartitionResponse {
+            message,
+            ..ProducePartitionResponse::of_error(index, error)
+        }))
+    }
+
     async fn finish(self, listener: &ListenerState) -> ProducePartitionResponse {
         let (index, record, times, reply) = match self {
             Self::Decided(answer) => return *answer,
+            Self::Unverified(batch) => {
+                return failed(listener, batch.index, &batch.record, &ProduceError::Unverified);
+            }
             Self::Asked { index, record, times, reply } => (index, record, times, reply),
         };
         // The reply is dropped only when the broker stops, and then another broker will take over.
         match reply.await.map_or(Err(ProduceError::Stopping), produced) {
             Ok(produced) => appended(index, times, &produced),
-            Err(found) => {
-                let answer = match found {
-                    ProduceError::NotLeader { .. } | ProduceError::LeadershipLost { .. } => {
-                        not_leader(listener, index, &record)
-                    }
-                    _ => ProducePartitionResponse::of_error(index, errors::produce(&found)),
-                };
-                ProducePartitionResponse { message: Some(text(error_message(&found))), ..answer }
-            }
+            Err(found) => failed(listener, index, &record, &found),
         }
     }
+}
+
+fn failed(
+    listener: &ListenerState,
+    index: i32,
+    record: &PartitionRecord,
+    found: &ProduceError,
+) -> ProducePartitionResponse {
+    let answer = match found {
+        ProduceError::NotLeader { .. } | ProduceError::LeadershipLost { .. } => {
+            not_leader(listener, index, record)
+        }
+        _ => ProducePartitionResponse::of_error(index, errors::produce(found)),
+    };
+    ProducePartitionResponse { message: Some(text(error_message(found))), ..answer }
 }
 
 fn appended(index: i32, times: TimestampType, produced: &Produced) -> ProducePartitionResponse {
@@ -294,6 +330,14 @@ fn error_message(found: &ProduceError) -> String {
         }
         ProduceError::ProducerFenced { current, found } => {
             format!("producer epoch {found} is fenced: the current epoch is {current}")
+        }
+        ProduceError::Unverified => {
+            "the transaction ended, or the partition's leader changed, while the batch was being verified: nothing \
+             was appended"
+                .into()
+        }
+        ProduceError::TransactionState => {
+            "the producer has an open transaction in this partition, so its batches must be transactional".into()
         }
         ProduceError::TimedOut => {
             "no majority of the replicas answered in time, so the batch may or may not have been written"

@@ -2,7 +2,6 @@
 
 use super::call::Call;
 use super::errors::{self, KafkaError, OK};
-use super::groups::warn_of_transactions;
 use super::listener::{ListenerState, text};
 use super::metadata;
 use raftline_kafka::error::ErrorCode;
@@ -15,8 +14,7 @@ use raftline_kafka::kafka_protocol::messages::delete_topics_request::DeleteTopic
 use raftline_kafka::kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
 use raftline_kafka::kafka_protocol::messages::{
     BrokerId, CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse,
-    DeleteTopicsRequest, DeleteTopicsResponse, InitProducerIdRequest, InitProducerIdResponse, ProducerId,
-    TopicName,
+    DeleteTopicsRequest, DeleteTopicsResponse, TopicName,
 };
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::ids::{NodeId, TopicId};
@@ -288,37 +286,4 @@ pub(crate) async fn add_partitions(
         });
     }
     CreatePartitionsResponse::default().with_results(results)
-}
-
-/// Handles InitProducerId, which issues an id to an idempotent producer. Transactions are not supported.
-pub(crate) async fn init_producer(
-    listener: &ListenerState,
-    call: &Call,
-    request: InitProducerIdRequest,
-) -> InitProducerIdResponse {
-    let answer = InitProducerIdResponse::default().with_producer_id(ProducerId(-1)).with_producer_epoch(-1);
-    if let Some(id) = &request.transactional_id {
-        if let Err((error, _)) = listener.require(call, Operation::Write, Resource::transactional_id(id)) {
-            return answer.with_error_code(error.code());
-        }
-        warn_of_transactions(listener, call);
-        return answer.with_error_code(ErrorCode::InvalidRequest.code());
-    }
-    if listener.broker.admission.require_producer_id(&call.context).is_err() {
-        return answer.with_error_code(ErrorCode::ClusterAuthorizationFailed.code());
-    }
-    match listener.broker.cluster.producer_id().await {
-        Ok(id) => answer
-            .with_error_code(OK)
-            .with_producer_id(ProducerId(i64::try_from(id).unwrap_or(i64::MAX)))
-            .with_producer_epoch(0),
-        Err(refused) => {
-            let code = match refused.reason {
-                // Java producers retry after this code.
-                Reason::NotLeader | Reason::Busy => ErrorCode::CoordinatorNotAvailable,
-                reason => errors::controller_code(reason),
-            };
-            answer.with_error_code(code.code())
-        }
-    }
 }

@@ -5,6 +5,7 @@ use crate::security::AclMode;
 use raftline_machines::consumer_groups::limits::{
     GroupsConfig, MEMBERS_MAX, MigrationPolicy, OFFSET_METADATA_BYTES_MAX,
 };
+use raftline_machines::transactions::limits::TransactionsConfig;
 use raftline_proto::limits::BATCH_BYTES_MAX;
 use std::time::Duration;
 
@@ -48,6 +49,13 @@ impl Reader<'_> {
             message_bytes_max: self
                 .size("default-max-message-bytes", 1, BATCH_BYTES_MAX.into())?
                 .map(u64::cast_signed),
+        })
+    }
+
+    pub(crate) fn transactions(&self) -> Result<TransactionsConfig, ConfigError> {
+        Ok(TransactionsConfig {
+            timeout_max: self.duration("transaction-timeout-max-ms", 1, INT_MAX)?,
+            id_expiration: self.duration("transactional-id-expiration-ms", 1, INT_MAX)?,
         })
     }
 

@@ -324,6 +324,13 @@ pub const KEYS: &[Key] = &[
         "4096",
         "Maximum size of the metadata that is committed with an offset",
     ),
+    one(
+        "transaction-timeout-max-ms",
+        "MS",
+        "900000",
+        "Longest transaction timeout that a producer may request",
+    ),
+    one("transactional-id-expiration-ms", "MS", "604800000", "How long an unused transactional id is kept"),
     one("alive-interval-ms", "MS", "100", "Interval between broker heartbeats"),
     one("alive-lapse-ms", "MS", "1000", "Time without a heartbeat after which a broker is considered down"),
     one(

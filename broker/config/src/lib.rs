@@ -18,6 +18,7 @@ mod tests;
 use crate::security::SecurityConfig;
 use raftline_identity::CopyPolicy;
 use raftline_machines::consumer_groups::limits::GroupsConfig;
+use raftline_machines::transactions::limits::TransactionsConfig;
 use raftline_proto::ids::NodeId;
 use raftline_proto::limits::{PARTITIONS_MAX, REPLICAS_MAX, VOTERS_MAX};
 use std::collections::BTreeMap;
@@ -89,6 +90,7 @@ pub struct Config {
     pub timings: Timings,
     /// The limits and timeouts of consumer groups.
     pub groups: GroupsConfig,
+    pub transactions: TransactionsConfig,
     pub tables: TablesConfig,
     /// The TLS, authentication and ACL settings.
     pub security: SecurityConfig,
@@ -308,6 +310,7 @@ fn resolve(values: &Values, cores: usize) -> Result<Config, ConfigError> {
         values: values.clone(),
         timings: reader.timings()?,
         groups: reader.groups(security.acls)?,
+        transactions: reader.transactions()?,
         tables,
         security,
         log_format: reader.required("log-format", "text or json", |text| match text {

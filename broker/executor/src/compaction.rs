@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use raftline_proto::ids::GroupId;
+use raftline_proto::transactions::AbortedRange;
 use raftline_shard::types::{self, Event, FailureCause, Trim};
 use raftline_storage::{
     Compacted, Compaction, CompactionError, CompactionRule, Disk, InstallError, SegmentInstall,
@@ -19,7 +20,7 @@ use crate::payload::Payload;
 
 /// The queued and running compactions of a shard.
 pub(crate) struct Compactions<D: Disk> {
-    waiting: VecDeque<(GroupId, types::CompactionRule)>,
+    waiting: VecDeque<(GroupId, types::CompactionRule, Box<[AbortedRange]>)>,
     running: Option<Running<D>>,
     /// The next compacted segment file that must be renamed to replace the original segments.
     placement: Option<SegmentInstall<D>>,
@@ -45,8 +46,19 @@ impl<D: Disk> Default for Compactions<D> {
 }
 
 impl<D: Disk> Compactions<D> {
-    pub(crate) fn enqueue(&mut self, group: GroupId, rule: types::CompactionRule) {
-        self.waiting.push_back((group, rule));
+    pub(crate) fn enqueue(
+        &mut self,
+        group: GroupId,
+        rule: types::CompactionRule,
+        aborted: Box<[AbortedRange]>,
+    ) {
+        self.waiting.push_back((group, rule, aborted));
+    }
+
+    /// Drops a group's queued compactions, because its log is opened again. The log may have been replaced by one with
+    /// aborted records that the queued lists do not cover.
+    pub(crate) fn forget(&mut self, group: GroupId) {
+        self.waiting.retain(|(queued, ..)| *queued != group);
     }
 
     /// Returns true while a compaction uses the group's files.
@@ -126,7 +138,7 @@ impl<D: Disk> Executor<D> {
         answers: &mut Vec<Event<Payload>>,
     ) {
         while self.compactions.running.is_none()
-            && let Some((group, rule)) = self.compactions.waiting.pop_front()
+            && let Some((group, rule, aborted)) = self.compactions.waiting.pop_front()
         {
             self.logs.write(group, &mut self.shortages);
             // The group may have been deleted or closed meanwhile.
@@ -142,7 +154,7 @@ impl<D: Disk> Executor<D> {
                     let cancel = compaction.canceller();
                     self.compactions.running =
                         Some(Running { group, rule, cancel, output: None, placing: false, trim: None });
-                    outside.compact(CompactionJob { group, compaction });
+                    outside.compact(CompactionJob { group, compaction: compaction.with_aborted(aborted) });
                 }
                 Err(error) => {
                     tracing::warn!(partition = self.logs.name_of(group), %error, "failed to start a log compaction; retrying later");

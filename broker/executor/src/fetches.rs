@@ -3,8 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use bytes::Bytes;
 use raftline_proto::batch::BatchHeader;
 use raftline_proto::ids::{GroupId, Offset};
+use raftline_proto::transactions::{AbortedRange, AbortedSet};
 use raftline_raft::types::Role;
 use raftline_shard::types::{Event, FetchError, FetchRequest, LogRead, Reply, RequestId};
 use raftline_storage::{BatchesRead, BegunRead, DeferredRead, Disk, ReadError, ReadView};
@@ -96,13 +98,12 @@ impl<D: Disk> Executor<D> {
     /// minimum bytes are available, tells the shard instead, which makes the fetch wait.
     pub(crate) fn read(
         &mut self,
-        read: &LogRead,
+        mut read: LogRead,
         outside: &mut impl Environment<D>,
         answers: &mut Vec<Event<Payload>>,
     ) {
         let FetchRequest { request, group, from, .. } = read.fetch;
-        let read =
-            LogRead { force: read.force || self.pending_fetches.completed.contains(&request), ..*read };
+        read.force |= self.pending_fetches.completed.contains(&request);
         if outside.fetch_share(request).is_some_and(|share| !share.has_room()) {
             return self.answer(
                 &LogRead { force: true, ..read },
@@ -154,7 +155,7 @@ impl<D: Disk> Executor<D> {
             && let Some(next) = self.pending_fetches.queued.pop_front()
             && let Some(read) = self.pending_fetches.reads.remove(&next)
         {
-            self.read(&read, outside, answers);
+            self.read(read, outside, answers);
         }
     }
 
@@ -185,7 +186,7 @@ impl<D: Disk> Executor<D> {
         outside: &mut impl Environment<D>,
         answers: &mut Vec<Event<Payload>>,
     ) {
-        let &LogRead { fetch, up_to, force, start_offset } = read;
+        let &LogRead { fetch, up_to, force, start_offset, high_watermark, last_stable_offset, .. } = read;
         let FetchRequest { request, group, from, bytes_min, .. } = fetch;
         if self.pending_fetches.outdated.remove(&request) {
             return outside.reply(request, refusal(FetchError::NotYet));
@@ -193,26 +194,41 @@ impl<D: Disk> Executor<D> {
         let found = match found {
             Ok(found) => found,
             Err(error) => {
-                outside.reply(request, refusal(fetch_error(&error, from, up_to)));
+                outside.reply(request, refusal(fetch_error(&error, from, high_watermark)));
                 self.read_failed(group, &error, outside, answers);
                 return;
             }
         };
         let may_wait = !force && !self.is_much_held() && found.failed.is_none();
         if may_wait && found.bytes < bytes_min && reaches(&found, up_to) {
-            answers.push(Event::ReadShort { read: *read, bytes: found.bytes });
+            answers.push(Event::ReadShort { read: read.clone(), bytes: found.bytes });
             return;
         }
         let BatchesRead { batches, bytes, failed } = found;
         if let Some(share) = outside.fetch_share(request) {
             share.spend(bytes);
         }
-        let fetched = FetchedBatches { batches, start_offset, high_watermark: up_to };
+        let aborted = aborted_among(&batches, &read.aborted);
+        let fetched = FetchedBatches { batches, aborted, start_offset, high_watermark, last_stable_offset };
         outside.reply(request, OutReply::Fetched(fetched));
         if let Some(error) = failed {
             self.read_failed(group, &error, outside, answers);
         }
     }
+}
+
+/// Returns the aborted transactions that have a batch among `batches`. The others must not reach a client: compaction
+/// may have removed their markers since the shard listed them, and the client would skip the producer's later records.
+fn aborted_among(batches: &[Bytes], candidates: &[AbortedRange]) -> Vec<AbortedRange> {
+    if candidates.is_empty() {
+        return Vec::new();
+    }
+    let candidates = AbortedSet::new(candidates);
+    let mut found: Vec<AbortedRange> =
+        batches.iter().filter_map(|batch| candidates.of(&BatchHeader::decode(batch).ok()?)).collect();
+    found.sort_unstable_by_key(|range| range.first);
+    found.dedup();
+    found
 }
 
 fn refusal(why: FetchError) -> OutReply {

@@ -377,7 +377,10 @@ impl<D: Disk> Executor<D> {
         answers: &mut Vec<Event<Payload>>,
     ) {
         match effect {
-            Effect::Open { group, config } => self.open(group, config, outside, answers),
+            Effect::Open { group, config } => {
+                self.compactions.forget(group);
+                self.open(group, config, outside, answers);
+            }
             Effect::Configure { group, config } => {
                 self.openings.configure(group, config);
                 self.deletions.configure(group, config);
@@ -440,7 +443,7 @@ impl<D: Disk> Executor<D> {
                 let reply: OutReply = self.complete_reply(reply);
                 outside.reply(request, reply);
             }
-            Effect::Read(read) => self.read(&read, outside, answers),
+            Effect::Read(read) => self.read(read, outside, answers),
             Effect::ReadSnapshot { request, group, index } => {
                 self.defer(group, BackgroundRead::Snapshot { request, index }, outside, answers);
             }
@@ -449,7 +452,7 @@ impl<D: Disk> Executor<D> {
                 self.defer(group, BackgroundRead::Search(search), outside, answers);
             }
             Effect::Survey { group } => self.logs.report_compaction(group, answers),
-            Effect::Compact { group, rule } => self.compactions.enqueue(group, rule),
+            Effect::Compact { group, rule, aborted } => self.compactions.enqueue(group, rule, aborted),
             Effect::FindExpired { group, older_than, bytes_max, up_to } => {
                 self.check_retention(group, (older_than, bytes_max), up_to, answers);
             }

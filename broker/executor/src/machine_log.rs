@@ -3,18 +3,19 @@
 
 use crate::limits;
 use crate::payload::{FetchedBatches, OutReply, Payload};
-use raftline_machines::limits::FOLLOW_WAIT;
-use raftline_machines::machine::{EncodedRecord, Machine, TopicSummary};
+use raftline_machines::limits::{CALL_TIMEOUT, FOLLOW_WAIT};
+use raftline_machines::machine::{EncodedRecord, Machine, MarkerWrite, TopicSummary};
 use raftline_machines::runtime::{Actions, LoadedPart, LogReply, LogRequest, LogState, Runtime, Ticket};
 use raftline_proto::batch::{self, BatchError, BatchView, Builder, Codec, Header};
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::limits::BATCH_BYTES_MAX;
 use raftline_proto::metadata::PartitionRecord;
 use raftline_proto::time::{Now, Timestamp};
+use raftline_proto::transactions::Isolation;
 use raftline_raft::types::Role;
 use raftline_shard::image::Topics;
 use raftline_shard::types::{
-    Assurance, Durability, Event, FetchRequest, OffsetQuery, ProduceError, ProduceRequest,
+    Assurance, Durability, Event, FetchRequest, OffsetQuery, Precondition, ProduceError, ProduceRequest,
     ReplicaDescription, Reply, RequestId, ServedBy, SnapshotWrite,
 };
 use std::collections::BTreeMap;
@@ -52,6 +53,7 @@ pub fn event(question: LogRequest, group: GroupId, now: Now) -> Result<EventBuil
                 bytes_max: limits::MACHINE_READ_BYTES,
                 deadline: now.monotonic + FOLLOW_WAIT,
                 served_by: ServedBy::AnyReplica,
+                isolation: Isolation::ReadUncommitted,
                 known_term: Some(term),
             })
         }),
@@ -70,12 +72,26 @@ pub fn event(question: LogRequest, group: GroupId, now: Now) -> Result<EventBuil
             };
             let bytes = batch_of(&records, now.wall).map_err(too_large)?;
             let batch = batch::validate(&bytes).map_err(too_large)?;
-            let (in_term, durability) = (Some(term), Durability::Quorum);
+            let (in_term, precondition, durability) = (Some(term), Precondition::None, Durability::Quorum);
             Box::new(move |request| {
-                let produce = ProduceRequest { request, group, in_term, batch, durability, deadline };
+                let produce =
+                    ProduceRequest { request, group, in_term, batch, precondition, durability, deadline };
                 Event::Produce { produce, payload: Payload::Batch(bytes) }
             })
         }
+    })
+}
+
+/// Returns the shard event that appends a transaction marker to `group`.
+#[must_use]
+pub fn marker_event(write: MarkerWrite, group: GroupId, now: Now) -> EventBuilder {
+    let (bytes, batch) = batch::marker::build(write.producer, write.marker, now.wall);
+    let precondition = if write.raises_epoch { Precondition::RaisesEpoch } else { Precondition::None };
+    let (durability, deadline) = (Durability::Quorum, now.monotonic + CALL_TIMEOUT);
+    Box::new(move |request| {
+        let produce =
+            ProduceRequest { request, group, in_term: None, batch, precondition, durability, deadline };
+        Event::Produce { produce, payload: Payload::Batch(bytes) }
     })
 }
 

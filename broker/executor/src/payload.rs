@@ -1,8 +1,10 @@
 //! The payload type of the shards, and the messages and replies that leave them for peers and clients.
 
 use bytes::Bytes;
+use raftline_proto::batch::{self, BatchHeader};
 use raftline_proto::ids::{GroupId, Index, NodeId, Offset, Term};
 use raftline_proto::time::{Monotonic, Timestamp};
+use raftline_proto::transactions::{AbortedRange, AbortedSet, Isolation};
 use raftline_raft::types::Message;
 use raftline_shard::heartbeat::HeartbeatPayload;
 use raftline_shard::types::{ReplicaDescription, Reply, SideMessage};
@@ -154,13 +156,39 @@ pub enum OutReply {
 pub struct FetchedBatches {
     /// Whole record batches. The first may start before the requested offset.
     pub batches: Vec<Bytes>,
+    /// The aborted transactions that have a batch in `batches`, by first offset. Empty unless the fetch is
+    /// `read_committed`.
+    pub aborted: Vec<AbortedRange>,
     /// The log start offset.
     pub start_offset: Offset,
     pub high_watermark: Offset,
+    /// The offset below which every transaction has ended.
+    pub last_stable_offset: Offset,
 }
 
 impl FetchedBatches {
     pub fn bytes(&self) -> u64 {
         self.batches.iter().map(|batch| batch.len() as u64).sum()
+    }
+
+    /// Returns the offset below which a reader with this isolation level could read when the batches were fetched.
+    #[must_use]
+    pub const fn readable_end(&self, isolation: Isolation) -> Offset {
+        match isolation {
+            Isolation::ReadUncommitted => self.high_watermark,
+            Isolation::ReadCommitted => self.last_stable_offset,
+        }
+    }
+
+    /// Replaces markers and aborted batches with empty batches, for readers that do not filter them themselves.
+    pub fn hide_markers_and_aborted(&mut self) {
+        let aborted = AbortedSet::new(&std::mem::take(&mut self.aborted));
+        for batch in self.batches.iter_mut().filter(|batch| batch::is_transactional(batch)) {
+            if let Ok(header) = BatchHeader::decode(batch)
+                && (header.attributes.is_control() || aborted.of(&header).is_some())
+            {
+                *batch = batch::compact::placeholder(&header);
+            }
+        }
     }
 }

@@ -491,6 +491,7 @@ mod tests {
             end_offset: Offset::ZERO,
             followers: Vec::new(),
             failure: None,
+            oldest_transaction: None,
         };
         let joining = ReplicaDescription { is_joining: true, ..open.clone() };
         let closed = ReplicaDescription { failure: Some("bad sector".into()), ..open.clone() };

@@ -11,7 +11,16 @@ pub const KAFKA_VERSION: &str = "4.1-IV1";
 
 /// The Kafka features that ApiVersions reports, and their levels. `metadata.version` 27 corresponds to
 /// [`KAFKA_VERSION`].
-const FEATURES: [(&str, i16); 2] = [("group.version", 1), ("metadata.version", 27)];
+const FEATURES: [(&str, i16); 3] =
+    [("group.version", 1), ("metadata.version", 27), ("transaction.version", 2)];
+
+/// The part of the reported features that depends on the cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Features {
+    /// Whether the cluster runs transactions. Clients then use transaction version 2 (KIP-890). It never reverts to
+    /// false, so it also serves as the features epoch.
+    pub has_transactions: bool,
+}
 
 /// An ApiVersions request. It is decoded by hand because the `kafka-protocol` crate lacks version 5.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -73,12 +82,13 @@ impl ApiVersionsRequest {
         error: ErrorCode,
         throttle_ms: i32,
         served: ServedApis,
+        features: Features,
     ) -> Bytes {
         let is_ok = error == ErrorCode::None;
         let lines = served.advertised().take(if is_ok { usize::MAX } else { 0 });
         let mut output = encode(self.version, correlation_id, error, throttle_ms, lines);
         if is_ok && self.reads_features() {
-            encode_features(&mut output);
+            encode_features(&mut output, features);
         } else {
             output.no_tags();
         }
@@ -101,13 +111,13 @@ pub fn unsupported(correlation_id: i32, served: ServedApis) -> Bytes {
     encode(0, correlation_id, ErrorCode::UnsupportedVersion, 0, own.into_iter()).finish(0)
 }
 
-/// Writes the tagged fields with the supported and the finalized features. Neither list ever changes, so the features
-/// epoch is a constant.
-fn encode_features(output: &mut FrameWriter) {
+/// Writes the tagged fields with the supported and the finalized features.
+fn encode_features(output: &mut FrameWriter, Features { has_transactions }: Features) {
+    let reported = &FEATURES[..FEATURES.len() - usize::from(!has_transactions)];
     let features = || {
         FrameWriter::tag(|list| {
-            list.size(Some(FEATURES.len()));
-            for (name, level) in FEATURES {
+            list.size(Some(reported.len()));
+            for &(name, level) in reported {
                 list.text(name);
                 // The minimum and the maximum level.
                 list.i16(level);
@@ -116,7 +126,7 @@ fn encode_features(output: &mut FrameWriter) {
             }
         })
     };
-    let epoch = FrameWriter::tag(|field| field.i64(0));
+    let epoch = FrameWriter::tag(|field| field.i64(has_transactions.into()));
     output.tags(&[Some((0, features())), Some((1, epoch)), Some((2, features()))]);
 }
 

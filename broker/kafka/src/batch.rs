@@ -15,7 +15,7 @@ pub const fn error_code(error: &BatchError) -> ErrorCode {
         }
         BatchError::TooLarge { .. } | BatchError::UnpackedTooLarge { .. } => ErrorCode::MessageTooLarge,
         BatchError::Codec { .. } => ErrorCode::UnsupportedCompressionType,
-        BatchError::Transactional => ErrorCode::UnsupportedForMessageFormat,
+        BatchError::Transactional | BatchError::Marker => ErrorCode::InvalidRecord,
         BatchError::Record { reason: RecordError::TimestampRefused { .. }, .. } => {
             ErrorCode::InvalidTimestamp
         }

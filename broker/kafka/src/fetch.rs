@@ -14,6 +14,7 @@ use uuid::Uuid;
 
 mod response;
 
+pub use raftline_proto::transactions::Isolation;
 pub use response::{AbortedTransaction, EpochEnd, FetchPartitionResponse, FetchResponse, FetchTopicResponse};
 
 /// A decoded Fetch request. Fields for follower fetches are skipped, because replication uses Raft instead.
@@ -39,15 +40,6 @@ pub struct FetchRequest {
     pub forgotten: Vec<ForgottenTopic>,
     /// The client's rack, or empty if it sent none.
     pub rack_id: StrBytes,
-}
-
-/// The consumer's `isolation.level`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Isolation {
-    /// All records below the high watermark.
-    ReadUncommitted,
-    /// Only the records below the last stable offset.
-    ReadCommitted,
 }
 
 /// The partitions to fetch from one topic.
@@ -99,7 +91,7 @@ impl FetchRequest {
         let wait_ms_max = input.i32()?;
         let bytes_min = input.i32()?;
         let bytes_max = input.i32()?;
-        let isolation = Isolation::from_wire(input.i8()?)?;
+        let isolation = decode_isolation(input.i8()?)?;
         let (session_id, session_epoch) =
             if version >= SESSIONS_FROM { (input.i32()?, input.i32()?) } else { (0, -1) };
         let topics = decode_all(&mut input, topic_bytes_min(encoding), |input| decode_topic(input, version))?;
@@ -125,13 +117,11 @@ impl FetchRequest {
     }
 }
 
-impl Isolation {
-    const fn from_wire(isolation: i8) -> Result<Self, WireError> {
-        match isolation {
-            0 => Ok(Self::ReadUncommitted),
-            1 => Ok(Self::ReadCommitted),
-            found => Err(WireError::Value { found: found as i64 }),
-        }
+const fn decode_isolation(isolation: i8) -> Result<Isolation, WireError> {
+    match isolation {
+        0 => Ok(Isolation::ReadUncommitted),
+        1 => Ok(Isolation::ReadCommitted),
+        found => Err(WireError::Value { found: found as i64 }),
     }
 }
 

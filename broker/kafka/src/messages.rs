@@ -26,6 +26,9 @@ macro_rules! set_throttle_time {
     (SaslAuthenticate, $answer:ident, $millis:ident) => {
         _ = $millis
     };
+    (WriteTxnMarkers, $answer:ident, $millis:ident) => {
+        _ = $millis
+    };
     (DescribeQuorum, $answer:ident, $millis:ident) => {
         _ = $millis
     };
@@ -88,6 +91,14 @@ macro_rules! messages {
                     | Self::SaslHandshake(_)
                     | Self::ApiVersions(_)
                     | Self::InitProducerId(_)
+                    | Self::AddPartitionsToTxn(_)
+                    | Self::AddOffsetsToTxn(_)
+                    | Self::EndTxn(_)
+                    | Self::WriteTxnMarkers(_)
+                    | Self::TxnOffsetCommit(_)
+                    | Self::DescribeProducers(_)
+                    | Self::DescribeTransactions(_)
+                    | Self::ListTransactions(_)
                     | Self::OffsetForLeaderEpoch(_)
                     | Self::DescribeAcls(_)
                     | Self::CreateAcls(_)
@@ -153,6 +164,14 @@ messages! {
     DeleteTopics: DeleteTopicsRequest, DeleteTopicsResponse, DELETE_TOPICS;
     DeleteRecords: DeleteRecordsRequest, DeleteRecordsResponse, DELETE_RECORDS;
     InitProducerId: InitProducerIdRequest, InitProducerIdResponse, INIT_PRODUCER_ID;
+    AddPartitionsToTxn: AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, ADD_PARTITIONS_TO_TXN;
+    AddOffsetsToTxn: AddOffsetsToTxnRequest, AddOffsetsToTxnResponse, ADD_OFFSETS_TO_TXN;
+    EndTxn: EndTxnRequest, EndTxnResponse, END_TXN;
+    WriteTxnMarkers: WriteTxnMarkersRequest, WriteTxnMarkersResponse, WRITE_TXN_MARKERS;
+    TxnOffsetCommit: TxnOffsetCommitRequest, TxnOffsetCommitResponse, TXN_OFFSET_COMMIT;
+    DescribeProducers: DescribeProducersRequest, DescribeProducersResponse, DESCRIBE_PRODUCERS;
+    DescribeTransactions: DescribeTransactionsRequest, DescribeTransactionsResponse, DESCRIBE_TRANSACTIONS;
+    ListTransactions: ListTransactionsRequest, ListTransactionsResponse, LIST_TRANSACTIONS;
     OffsetForLeaderEpoch: OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, OFFSET_FOR_LEADER_EPOCH;
     DescribeAcls: DescribeAclsRequest, DescribeAclsResponse, DESCRIBE_ACLS;
     CreateAcls: CreateAclsRequest, CreateAclsResponse, CREATE_ACLS;

@@ -43,6 +43,13 @@ codes! {
     DeleteTopicsResponse: [responses];
     DeleteRecordsResponse: [topics partitions];
     InitProducerIdResponse: [];
+    AddOffsetsToTxnResponse: [];
+    EndTxnResponse: [];
+    WriteTxnMarkersResponse: [markers topics partitions];
+    TxnOffsetCommitResponse: [topics partitions];
+    DescribeProducersResponse: [topics partitions];
+    DescribeTransactionsResponse: [transaction_states];
+    ListTransactionsResponse: [];
     OffsetForLeaderEpochResponse: [topics partitions];
     DescribeAclsResponse: [];
     CreateAclsResponse: [results];
@@ -69,4 +76,12 @@ codes! {
     ConsumerGroupHeartbeatResponse: [];
     ConsumerGroupDescribeResponse: [groups];
     DescribeTopicPartitionsResponse: [topics] [topics partitions];
+}
+
+impl MayFail for m::AddPartitionsToTxnResponse {
+    fn has_error(&self) -> bool {
+        let mut partitions =
+            self.results_by_topic_v3_and_below.iter().flat_map(|it| &it.results_by_partition);
+        partitions.any(|partition| partition.partition_error_code != 0)
+    }
 }

@@ -2,6 +2,13 @@
 //! key. The names come from Kafka's message schemas. `tests/shapes.rs` checks byte by byte that the layouts match the
 //! crate's decoders.
 
+mod transactions;
+
+pub(crate) use transactions::{
+    ADD_OFFSETS_TO_TXN, ADD_PARTITIONS_TO_TXN, DESCRIBE_PRODUCERS, DESCRIBE_TRANSACTIONS, END_TXN,
+    LIST_TRANSACTIONS, TXN_OFFSET_COMMIT, WRITE_TXN_MARKERS,
+};
+
 use crate::precheck::{Field, Shape};
 use kafka_protocol::messages as m;
 

@@ -2,16 +2,19 @@
 //! every resource that the request names.
 
 use crate::api::ServedApis;
+use crate::api_versions::Features;
 use crate::error::ErrorCode;
 use crate::fetch::{FetchPartitionResponse, FetchRequest, FetchResponse, FetchTopicResponse};
 use crate::messages::{Body, EncodeError, Response, encode};
 use crate::produce::{Acks, ProducePartitionResponse, ProduceRequest, ProduceResponse, ProduceTopicResponse};
+use crate::transactions;
 use bytes::Bytes;
 use kafka_protocol::messages as m;
 use kafka_protocol::protocol::StrBytes;
 
 const TOPIC: i16 = ErrorCode::TopicAuthorizationFailed.code();
 const GROUP: i16 = ErrorCode::GroupAuthorizationFailed.code();
+const TRANSACTION: i16 = ErrorCode::TransactionalIdAuthorizationFailed.code();
 const CLUSTER: i16 = ErrorCode::ClusterAuthorizationFailed.code();
 
 /// Encodes the authorisation failure for a request, as buffers to be sent in order. The list is empty for a Produce
@@ -30,9 +33,13 @@ pub fn deny(
         Body::Produce(body) if body.acks == Acks::None => return Ok(Vec::new()),
         Body::Produce(body) => produce(body).encode(version, correlation_id),
         Body::Fetch(body) => return Ok(fetch(body).encode(version, correlation_id)),
-        Body::ApiVersions(body) => {
-            body.encode_response(correlation_id, ErrorCode::ClusterAuthorizationFailed, 0, served)
-        }
+        Body::ApiVersions(body) => body.encode_response(
+            correlation_id,
+            ErrorCode::ClusterAuthorizationFailed,
+            0,
+            served,
+            Features::default(),
+        ),
         Body::ListOffsets(body) => call.encode(&list_offsets(body))?,
         Body::OffsetForLeaderEpoch(body) => call.encode(&offset_for_leader_epoch(body))?,
         Body::DeleteRecords(body) => call.encode(&delete_records(body))?,
@@ -60,6 +67,25 @@ pub fn deny(
         }
         Body::ConsumerGroupDescribe(body) => call.encode(&consumer_group_describe(body))?,
         Body::InitProducerId(_) => call.encode(&init_producer_id())?,
+        Body::AddPartitionsToTxn(body) => {
+            call.encode(&transactions::added_partitions(&body, |_, _| TRANSACTION))?
+        }
+        Body::AddOffsetsToTxn(_) => {
+            call.encode(&m::AddOffsetsToTxnResponse::default().with_error_code(TRANSACTION))?
+        }
+        Body::EndTxn(_) => call.encode(&m::EndTxnResponse::default().with_error_code(TRANSACTION))?,
+        Body::WriteTxnMarkers(body) => call.encode(&transactions::written_markers(&body, || CLUSTER))?,
+        Body::TxnOffsetCommit(body) => {
+            call.encode(&transactions::committed_offsets(&body, |_| TRANSACTION))?
+        }
+        Body::DescribeProducers(body) => {
+            let denied = m::describe_producers_response::PartitionResponse::default().with_error_code(TOPIC);
+            call.encode(&transactions::described_producers(&body, || denied.clone()))?
+        }
+        Body::DescribeTransactions(body) => call.encode(&describe_transactions(body))?,
+        Body::ListTransactions(_) => {
+            call.encode(&m::ListTransactionsResponse::default().with_error_code(CLUSTER))?
+        }
         Body::DescribeAcls(_) => call.encode(&m::DescribeAclsResponse::default().with_error_code(CLUSTER))?,
         Body::SaslHandshake(_) => {
             call.encode(&m::SaslHandshakeResponse::default().with_error_code(CLUSTER))?
@@ -355,6 +381,12 @@ fn init_producer_id() -> m::InitProducerIdResponse {
         .with_error_code(CLUSTER)
         .with_producer_id(m::ProducerId(-1))
         .with_producer_epoch(-1)
+}
+
+fn describe_transactions(body: m::DescribeTransactionsRequest) -> m::DescribeTransactionsResponse {
+    let denied = m::describe_transactions_response::TransactionState::default().with_error_code(TRANSACTION);
+    let states = body.transactional_ids.into_iter().map(|id| denied.clone().with_transactional_id(id));
+    m::DescribeTransactionsResponse::default().with_transaction_states(states.collect())
 }
 
 fn create_acls(body: &m::CreateAclsRequest) -> m::CreateAclsResponse {

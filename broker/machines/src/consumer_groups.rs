@@ -45,7 +45,7 @@
 //!
 //! Suggested reading order: [`types`] (requests and responses), [`record`] and [`codec`] (the log format), `store` and
 //! `committed_offsets` (committed state), `pending_log` (uncommitted records), `classic`, `consumer` and `assignor`, `expression_cache` and
-//! `expression`, `offsets`, `admin`, `expiry`, `rollback`, `validation`, [`limits`].
+//! `expression`, `offsets`, `transactional` and `pending_offsets`, `admin`, `expiry`, `rollback`, `validation`, [`limits`].
 
 pub mod codec;
 pub mod limits;
@@ -65,10 +65,12 @@ mod leader;
 mod names;
 mod offsets;
 mod pending_log;
+mod pending_offsets;
 mod rollback;
 mod snapshot;
 mod store;
 mod subscription;
+mod transactional;
 mod validation;
 
 #[cfg(test)]
@@ -171,8 +173,8 @@ impl Groups {
         let lead = self.lead.as_mut()?;
         let turn = CallContext { now, config: &self.config, log: &mut lead.log, outputs };
         let topics = self.topics.as_ref();
-        let (groups, expressions) = (&mut lead.groups, &mut lead.expressions);
-        Some(LeaderContext { store: &self.store, topics, groups, expressions, turn })
+        let (groups, expressions, markers) = (&mut lead.groups, &mut lead.expressions, &mut lead.markers);
+        Some(LeaderContext { store: &self.store, topics, groups, expressions, markers, turn })
     }
 }
 

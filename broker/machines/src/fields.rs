@@ -276,34 +276,34 @@ impl fmt::Display for RecordError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Malformed(error) => {
-                write!(formatter, "a stored consumer group record is malformed: {error}")
+                write!(formatter, "a stored coordinator record is malformed: {error}")
             }
             Self::Kind { found } => {
                 write!(
                     formatter,
-                    "a stored consumer group record has the unknown kind {found}: run a newer \
+                    "a stored coordinator record has the unknown kind {found}: run a newer \
                     Raftline"
                 )
             }
             Self::Version { found } => {
                 write!(
                     formatter,
-                    "a stored consumer group record has the unknown version {found}: run a \
+                    "a stored coordinator record has the unknown version {found}: run a \
                     newer Raftline"
                 )
             }
             Self::Tag { found } => write!(
                 formatter,
-                "a stored consumer group record is malformed (unknown \
+                "a stored coordinator record is malformed (unknown \
                 tag {found})"
             ),
             Self::Number { found } => {
-                write!(formatter, "a stored consumer group record contains the out-of-range number {found}")
+                write!(formatter, "a stored coordinator record contains the out-of-range number {found}")
             }
             Self::NoTopicName { id } => {
                 write!(
                     formatter,
-                    "a stored consumer group record has a topic id ({id:032x}) without a topic name, so \
+                    "a stored coordinator record has a topic id ({id:032x}) without a topic name, so \
                      Raftline did not write that record"
                 )
             }

@@ -37,3 +37,12 @@ pub const FOLLOW_WAIT: Duration = Duration::from_secs(30);
 
 /// How long a linearizable read waits for the state machine to apply the records that its replica has committed.
 pub const APPLY_WAIT: Duration = Duration::from_secs(1);
+
+/// How long a call to another partition may take before it is sent again.
+pub const CALL_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The pause after a call's first failure. It doubles with each further failure, up to [`CALL_PAUSE_MAX`].
+pub const CALL_PAUSE_MIN: Duration = Duration::from_millis(5);
+
+/// The longest pause between two attempts of a call.
+pub const CALL_PAUSE_MAX: Duration = Duration::from_millis(200);

@@ -6,8 +6,9 @@ use alloc::vec::Vec;
 use core::fmt;
 use core::time::Duration;
 use raftline_proto::batch::Record;
-use raftline_proto::ids::Term;
+use raftline_proto::ids::{GroupId, Term};
 use raftline_proto::time::{Monotonic, Now};
+use raftline_proto::transactions::{Marker, Producer};
 use raftline_shard::types::RequestId;
 
 /// A record's key and value. A value of `None` is a tombstone.
@@ -78,6 +79,9 @@ pub trait Machine: State {
 
     /// Reverts to the committed state, and continues to lead. The runtime has discarded all uncommitted records.
     fn roll_back(&mut self, now: Now, abort: Abort, outputs: &mut Outputs<Self>);
+
+    /// Reports that an [`Output::Call`] of the current leadership has taken effect.
+    fn call_completed(&mut self, _now: Now, _call: CallId, _outputs: &mut Outputs<Self>) {}
 
     /// Answers the requests that waited for the committed state to change. Called on every replica, after records
     /// were loaded or applied, and after the state was cleared.
@@ -191,6 +195,41 @@ pub enum Output<A, R> {
         /// The records to append. Never empty.
         records: Vec<R>,
     },
+    /// Sends a request to another partition's leader, and repeats it until it succeeds or this replica stops leading.
+    /// A rollback does not cancel it, so it must follow from the committed state alone.
+    Call(CallId, Call),
+}
+
+/// A number that a state machine chooses to recognise the completion of a call.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct CallId(pub u64);
+
+/// A request from a state machine to another partition. It may arrive several times and arbitrarily late, so it must
+/// carry what its receiver needs to recognise that.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Call {
+    /// The partition's Raft group. A call to a deleted partition succeeds.
+    pub target: GroupId,
+    pub request: CallRequest,
+}
+
+/// The operation that a [`Call`] requests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CallRequest {
+    /// Appends a transaction marker to the partition.
+    Marker(MarkerWrite),
+    /// Passes a transaction marker to the partition's group coordinator.
+    OffsetsMarker(MarkerWrite),
+}
+
+/// A transaction marker for one partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MarkerWrite {
+    /// The producer, with the epoch that the marker carries.
+    pub producer: Producer,
+    pub marker: Marker,
+    /// Whether that epoch is above the epoch of the transaction's batches.
+    pub raises_epoch: bool,
 }
 
 /// The effects that a state machine requests during one call.

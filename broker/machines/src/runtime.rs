@@ -20,6 +20,7 @@
 //!
 //! Snapshot parts are appended between the other batches. A rejected part only delays the snapshot.
 
+mod calls;
 mod following;
 mod leading;
 mod log;
@@ -30,7 +31,7 @@ mod writer;
 pub use log::{LoadedPart, LogReply, LogRequest, LogState, Ticket};
 
 use crate::limits::{CLOCK_JUMP_MS, CLOCK_JUMP_PAUSE};
-use crate::machine::{Abort, Expiry, Freshness, Machine, Output, Outputs, RuntimeConfig, TopicSummary};
+use crate::machine::{Abort, Call, Expiry, Freshness, Machine, Output, Outputs, RuntimeConfig, TopicSummary};
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -64,6 +65,8 @@ pub struct Runtime<M: Machine> {
 pub enum Action<A> {
     /// Sends a request to the log.
     Ask(Ticket, LogRequest),
+    /// Makes one attempt to deliver a call, and passes the result to [`Runtime::call_returned`].
+    Call(Ticket, Call),
     /// Sends the response to a client's request.
     Respond { request: RequestId, answer: A },
     /// Logs an event for the operator.
@@ -215,6 +218,7 @@ impl<M: Machine> Runtime<M> {
         if is_due(self.reads.deadline()) {
             self.serve_applied_reads(now, actions);
         }
+        self.retry_calls(now, actions);
         let jumped = self.clock.jumped(now);
         if is_due(self.machine.next_deadline()) {
             let expiry = if jumped || clock_is_doubted { Expiry::Paused } else { Expiry::Allowed };
@@ -224,10 +228,17 @@ impl<M: Machine> Runtime<M> {
 
     /// Returns the time at which [`Runtime::tick`] must be called, or `None` if no deadline is pending.
     pub fn next_deadline(&self) -> Option<Monotonic> {
-        [self.feed.deadline(), self.append_deadline(), self.reads.deadline(), self.machine.next_deadline()]
-            .into_iter()
-            .flatten()
-            .min()
+        let calls = self.leadership.as_ref().and_then(|leadership| leadership.calls.deadline());
+        [
+            self.feed.deadline(),
+            self.append_deadline(),
+            self.reads.deadline(),
+            calls,
+            self.machine.next_deadline(),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 
     /// Calls the state machine, performs its outputs, and starts the next append if none is in flight.
@@ -239,12 +250,12 @@ impl<M: Machine> Runtime<M> {
     ) {
         let mut outputs = Vec::new();
         call(&mut self.machine, &mut outputs);
-        self.perform(outputs, actions);
+        self.perform(now, outputs, actions);
         self.write_next(now, actions);
     }
 
     /// Turns responses into actions, and queues records for appending.
-    fn perform(&mut self, outputs: Outputs<M>, actions: &mut Actions<M>) {
+    fn perform(&mut self, now: Now, outputs: Outputs<M>, actions: &mut Actions<M>) {
         for output in outputs {
             match output {
                 Output::Respond { request, answer } => actions.push(Action::Respond { request, answer }),
@@ -256,6 +267,7 @@ impl<M: Machine> Runtime<M> {
                         leadership.writer.queue(records);
                     }
                 }
+                Output::Call(id, call) => self.begin_call(now, (id, call), actions),
             }
         }
     }

@@ -404,6 +404,7 @@ fn service_options(
             configs: config.default_topic_configs,
         },
         groups: config.groups.clone(),
+        transactions: config.transactions,
         tables: TableOptions {
             memory_bytes: config.tables.memory_bytes,
             etcd_table: config.tables.etcd_table.clone(),

@@ -49,6 +49,7 @@ pub(crate) fn encode_request(cluster_name: String, asked: GroupRequest) -> Optio
             group: fetch.group,
             member_id: fetch.member_id,
             member_epoch: fetch.member_epoch,
+            require_stable: fetch.require_stable,
             partitions: fetch
                 .partitions
                 .map(|some| pb::TopicPartitions { partitions: each(some, partition) }),
@@ -64,6 +65,9 @@ pub(crate) fn encode_request(cluster_name: String, asked: GroupRequest) -> Optio
         | GroupRequest::Sync(_)
         | GroupRequest::Heartbeat(_)
         | GroupRequest::Leave(_)
+        | GroupRequest::TransactionalCommit(..)
+        | GroupRequest::Marker(_)
+        | GroupRequest::PendingProducers
         | GroupRequest::List(_) => return None,
     };
     Some(pb::ConsumerGroupRequest { cluster_name, request: Some(request) })
@@ -109,6 +113,7 @@ pub fn decode_request(
             group: fetch.group,
             member_id: fetch.member_id,
             member_epoch: fetch.member_epoch,
+            require_stable: fetch.require_stable,
             partitions: fetch.partitions.map(|some| each(some.partitions, topic_partition)),
         }),
         Request::OffsetDelete(delete) => GroupRequest::OffsetDelete(OffsetDelete {
@@ -149,6 +154,7 @@ pub fn encode_reply(answer: Answer, coordinator: Option<NodeId>) -> Option<pb::C
                 offset: found.offset,
                 leader_epoch: found.leader_epoch,
                 metadata: found.metadata,
+                is_unstable: found.is_unstable,
             };
             Reply::Offsets(pb::CommittedOffsets { offsets: each(offsets, offset) })
         }
@@ -169,6 +175,7 @@ pub fn encode_reply(answer: Answer, coordinator: Option<NodeId>) -> Option<pb::C
             GroupResponse::Joined(_)
             | GroupResponse::Synced(_)
             | GroupResponse::Left(_)
+            | GroupResponse::PendingProducers(_)
             | GroupResponse::Listed(_),
         ) => return None,
     };
@@ -199,8 +206,9 @@ pub(crate) fn decode_reply(reply: pb::ConsumerGroupReply) -> Option<Answer> {
         }
         Reply::Offsets(offsets) => {
             let offset = |found: pb::CommittedOffset| {
+                let is_unstable = found.is_unstable;
                 let CommitOffset { topic_partition, offset, leader_epoch, metadata } = to_commit(found)?;
-                Some(FetchedOffset { topic_partition, offset, leader_epoch, metadata })
+                Some(FetchedOffset { topic_partition, offset, leader_epoch, metadata, is_unstable })
             };
             GroupResponse::Offsets(each_of(offsets.offsets, offset)?)
         }
@@ -290,6 +298,7 @@ fn consumer_member(member: ConsumerMemberDescription) -> pb::ConsumerMember {
 
 fn committed(offset: CommitOffset) -> pb::CommittedOffset {
     pb::CommittedOffset {
+        is_unstable: false,
         partition: Some(partition(offset.topic_partition)),
         offset: offset.offset,
         leader_epoch: offset.leader_epoch,
@@ -414,7 +423,13 @@ mod tests {
         };
         let fetch = |partitions| {
             let (member_id, member_epoch) = (Some(name("m")), 4);
-            GroupRequest::OffsetFetch(OffsetFetch { group: name("g"), member_id, member_epoch, partitions })
+            GroupRequest::OffsetFetch(OffsetFetch {
+                group: name("g"),
+                member_id,
+                member_epoch,
+                partitions,
+                require_stable: member_epoch > 0,
+            })
         };
         let requests = [
             GroupRequest::ConsumerHeartbeat(bare),
@@ -452,7 +467,8 @@ mod tests {
             })
         };
         let (topic_partition, metadata) = (place(9), name("x"));
-        let offset = FetchedOffset { topic_partition, offset: -1, leader_epoch: 2, metadata };
+        let offset =
+            FetchedOffset { topic_partition, offset: -1, leader_epoch: 2, metadata, is_unstable: true };
         let classic = ClassicMemberDescription {
             member_id: name("m"),
             instance_id: Some(name("i")),

@@ -26,6 +26,7 @@ mod outbox;
 mod second_cluster;
 #[cfg(test)]
 mod tests;
+pub mod transaction_calls;
 mod wire;
 
 use dial::Dialler;

@@ -22,6 +22,14 @@ use tonic::transport::Channel;
 #[derive(Clone)]
 pub struct MachineStream(Arc<SharedStream>);
 
+/// The encoding and receiver of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CallKind {
+    Table,
+    /// See [`crate::transaction_calls`].
+    Transaction,
+}
+
 /// The reason why a state machine gave no answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unanswered {
@@ -61,9 +69,9 @@ impl MachineStream {
     ///
     /// # Errors
     /// [`Unanswered`] says whether the request may have been executed.
-    pub async fn ask(&self, group: GroupId, request: Bytes) -> Result<Bytes, Unanswered> {
+    pub async fn ask(&self, group: GroupId, (kind, request): (CallKind, Bytes)) -> Result<Bytes, Unanswered> {
         let (sender, reply) = oneshot::channel();
-        let call = Call { id: 0, group: group.0, request };
+        let call = Call { id: 0, group: group.0, request, is_transactional: kind == CallKind::Transaction };
         self.0.queue.try_send((call, sender)).or(Err(Unanswered::NotDelivered))?;
         reply.await.or(Err(Unanswered::OutcomeUnknown))?.ok_or(Unanswered::NotDelivered)
     }

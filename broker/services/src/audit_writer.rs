@@ -18,6 +18,7 @@ use raftline_proto::batch::{self, Builder, Codec};
 use raftline_shard::controller::internal_topics::AUDIT;
 use raftline_shard::limits::ACCESS_LEVEL;
 use raftline_shard::types::Durability;
+use raftline_shard::types::Precondition;
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
@@ -98,7 +99,15 @@ impl AuditWriter {
         let (info, deadline) = (batch::validate(&bytes).ok()?, self.clock.after(limits::FORWARD_TIMEOUT));
         let (sender, reply) = oneshot::channel();
         let arrival = Arrival { at: self.clock.monotonic(), trace: None };
-        let append = Append { group, arrival, bytes, info, durability: Durability::Quorum, deadline };
+        let append = Append {
+            group,
+            arrival,
+            bytes,
+            info,
+            durability: Durability::Quorum,
+            deadline,
+            precondition: Precondition::None,
+        };
         self.partitions.append(writable, append, ReplySink::One(sender)).await.ok()?;
         produced(reply.await.ok()?).ok().map(drop)
     }

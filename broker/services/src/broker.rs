@@ -28,6 +28,7 @@ use super::recovery_checks::RecoveryCheck;
 use super::replicas::ReplicaQueries;
 use super::schemas::SchemaRegistry;
 use super::tables::{TableOptions, Tables};
+use super::transactions::TransactionCoordinators;
 use super::{partition_reports, remote_metadata};
 use crate::limits;
 use raftline_common::clock::Clock;
@@ -36,6 +37,7 @@ use raftline_config::security::Security;
 use raftline_engine::view::NodeView;
 use raftline_identity::Identity;
 use raftline_machines::consumer_groups::limits::GroupsConfig;
+use raftline_machines::transactions::limits::TransactionsConfig;
 use raftline_peer::Peers;
 use std::sync::Arc;
 use std::time::Duration;
@@ -64,6 +66,7 @@ pub struct Broker {
     pub schemas: Arc<SchemaRegistry>,
     pub slots: ListenerSlots,
     pub tables: Arc<Tables>,
+    pub transactions: Arc<TransactionCoordinators>,
     copy_checks: Arc<CopyChecks>,
     forwarder: Arc<Forwarder>,
 
@@ -90,6 +93,7 @@ pub struct ServiceOptions {
     pub slots: ListenerSlots,
     pub new_topics: NewTopicDefaults,
     pub groups: GroupsConfig,
+    pub transactions: TransactionsConfig,
     pub tables: TableOptions,
     /// How long a broker that is down stays in the metadata that clients receive.
     pub broker_session: Duration,
@@ -116,6 +120,9 @@ impl Broker {
         let router = Arc::new(MachineRouter::new(&node, &forwarder));
         let groups = Arc::new(GroupCoordinators::new(EngineHandles::of(&node), options.groups, &threads));
         let tables = Arc::new(Tables::new(&node, options.tables, &threads, &router, &cluster));
+        let transactions =
+            TransactionCoordinators::new(&node, options.transactions, (&threads, &router), &cluster, &groups);
+        let transactions = Arc::new(transactions);
         let replicas = Arc::new(ReplicaQueries::new(&node, &forwarder));
         let liveness = Arc::new(BrokerLiveness::new(&node, options.broker_session));
         let health = Arc::new(Health::new(
@@ -150,6 +157,7 @@ impl Broker {
             security: Arc::clone(&security),
             slots: slots.clone(),
             tables: Arc::clone(&tables),
+            transactions: Arc::clone(&transactions),
         };
         Self {
             audit_writer: Arc::new(AuditWriter::new(&node, &audit, &forwarder, &cluster, &partitions)),
@@ -172,6 +180,7 @@ impl Broker {
             schemas,
             slots,
             tables,
+            transactions,
             copy_checks,
             forwarder,
             identity: node.identity,
@@ -189,6 +198,7 @@ impl Broker {
     pub fn spawn_tasks(&self, tasks: &mut JoinSet<()>) {
         tasks.spawn(self.groups.follow_metadata(self.stop.clone()));
         tasks.spawn(self.tables.follow_metadata(self.stop.clone()));
+        tasks.spawn(self.transactions.follow_metadata(self.stop.clone()));
         tasks.spawn(Arc::clone(&self.audit_writer).run());
         tasks.spawn(remote_metadata::follow_controller(Arc::clone(&self.view), Arc::clone(&self.forwarder)));
         tasks.spawn(Arc::clone(&self.health).catch_up());

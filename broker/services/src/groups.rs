@@ -44,6 +44,7 @@ fn kind(config: &GroupsConfig) -> MachineKind<Groups> {
         name: "group coordinator",
         is_bound_to: |topic| topic.name == GROUPS.name,
         follows_topics: true,
+        caller: None,
         pace: config.runtime_config(),
         make: Box::new(move |_| Groups::new(of_each.clone())),
     }
@@ -75,7 +76,7 @@ impl GroupCoordinators {
 
     /// Sends a request to its group's coordinator, which must be on this broker.
     pub async fn ask(&self, request: GroupRequest) -> Answer {
-        if let GroupRequest::OffsetCommit(commit) = &request {
+        if let GroupRequest::OffsetCommit(commit) | GroupRequest::TransactionalCommit(commit, _) = &request {
             self.commits.count(&commit.group);
         }
         self.ask_with(request.freshness(), request).await
@@ -114,7 +115,13 @@ impl GroupCoordinators {
         (found, refused)
     }
 
-    async fn ask_one(&self, partition: GroupId, request: GroupRequest, freshness: Freshness) -> Answer {
+    /// Sends a request to the coordinator of a partition on this broker.
+    pub(crate) async fn ask_one(
+        &self,
+        partition: GroupId,
+        request: GroupRequest,
+        freshness: Freshness,
+    ) -> Answer {
         match self.machines.submit(partition, request, freshness) {
             Ok(answered) => answered.await.unwrap_or(Err(GroupError::NotCoordinator)),
             Err(NotSubmitted::NoMachine) => Err(GroupError::NotCoordinator),

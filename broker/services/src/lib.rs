@@ -51,5 +51,6 @@ pub mod schemas;
 pub mod tables;
 #[doc(hidden)]
 pub mod testing;
+pub mod transactions;
 
 pub use raftline_engine::inline_waker;

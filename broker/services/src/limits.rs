@@ -240,3 +240,7 @@ pub const RECORD_BYTES_GUESS: u64 = 2 << 10;
 /// The most bytes that the console's message browser reads at once. After reaching the limit, it reads no further batch
 /// of the partition, and no further partition for that request.
 pub const BROWSED_BYTES: u64 = 256 << 10;
+
+/// How long a request waits for its transaction coordinator, including an election and the previous transaction's
+/// markers.
+pub const TRANSACTION_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);

@@ -16,7 +16,8 @@ use raftline_common::clock::Clock;
 use raftline_engine::threads::handle::Shards;
 use raftline_engine::view::NodeView;
 use raftline_executor::machine_log::stores_records;
-use raftline_machines::machine::{Freshness, Machine, RuntimeConfig};
+use raftline_machines::machine::{Call, Freshness, Machine, RuntimeConfig};
+use raftline_machines::runtime::Ticket;
 use raftline_peer::machine_stream::Unanswered;
 use raftline_proto::ids::{GroupId, NodeId, TopicId};
 use raftline_raft::types::Role;
@@ -36,11 +37,16 @@ pub(crate) struct MachineKind<M> {
     pub(crate) is_bound_to: fn(&TopicImage) -> bool,
     /// Whether the machine needs [`Machine::topics_changed`].
     pub(crate) follows_topics: bool,
+    /// The sender of the machine's calls to other partitions, if it makes any.
+    pub(crate) caller: Option<Caller>,
     /// The timeouts and snapshot interval of each partition's state machine.
     pub(crate) pace: RuntimeConfig,
     /// A function that creates a state machine with empty state.
     pub(crate) make: Box<dyn Fn(&MetadataImage) -> M + Send + Sync>,
 }
+
+/// A function that starts one attempt of a call. It sends the ticket, and whether the call succeeded, to the channel.
+pub(crate) type Caller = Arc<dyn Fn(Call, Ticket, mpsc::UnboundedSender<(Ticket, bool)>) + Send + Sync>;
 
 /// The running state machines of one type on this broker.
 pub(crate) struct Machines<M: Machine> {

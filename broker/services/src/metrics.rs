@@ -1,7 +1,7 @@
 //! Collects the broker's metrics for a scrape. A test checks that `docs/metrics.md` lists the same metrics.
 //!
-//! `table` declares every metric. `collector`, `topics`, `groups`, `tables` and `traffic_shares` read the values, and
-//! `exposition` formats them.
+//! `table` declares every metric. `collector`, `topics`, `groups`, `tables`, `transactions` and `traffic_shares` read
+//! the values, and `exposition` formats them.
 
 mod collector;
 pub mod exposition;
@@ -10,6 +10,7 @@ pub(crate) mod table;
 mod tables;
 mod topics;
 mod traffic_shares;
+mod transactions;
 
 use super::admission::Admission;
 use super::audit::AuditLog;
@@ -23,6 +24,7 @@ use super::partitions::Partitions;
 use super::replicas::ReplicaQueries;
 use super::request::Work;
 use super::tables::Tables;
+use super::transactions::TransactionCoordinators;
 use raftline_common::clock::Clock;
 use raftline_config::security::Security;
 use raftline_engine::telemetry::counters::DistributionSnapshot;
@@ -62,6 +64,7 @@ pub(crate) struct MetricSources {
     pub(crate) security: Arc<Security>,
     pub(crate) slots: ListenerSlots,
     pub(crate) tables: Arc<Tables>,
+    pub(crate) transactions: Arc<TransactionCoordinators>,
 }
 
 impl Metrics {

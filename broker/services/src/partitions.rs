@@ -25,13 +25,14 @@ use raftline_proto::entry::BatchInfo;
 use raftline_proto::ids::{GroupId, NodeId, Offset, Term};
 use raftline_proto::metadata::PartitionRecord;
 use raftline_proto::time::{Monotonic, Timestamp};
+use raftline_proto::transactions::Isolation;
 use raftline_shard::controller::internal_topics::is_internal;
 use raftline_shard::image::TopicImage;
 use raftline_shard::topic_configs::tables::is_table;
 use raftline_shard::topic_configs::{TimestampType, timestamp_type};
 use raftline_shard::types::{
     Assurance, DeleteError, DeleteUpTo, Durability, Event, FetchError, FetchRequest, OffsetQuery,
-    ProduceError, ProduceRequest, Produced, Reply, RequestId, ServedBy,
+    Precondition, ProduceError, ProduceRequest, Produced, Reply, RequestId, ServedBy,
 };
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -75,7 +76,7 @@ impl<'a> Writable<'a> {
         Self(topic)
     }
 
-    pub(crate) const fn topic(self) -> &'a TopicImage {
+    pub const fn topic(self) -> &'a TopicImage {
         self.0
     }
 }
@@ -95,6 +96,8 @@ pub struct Append {
     pub bytes: Bytes,
     /// The summary that `BatchValidator::check` returned.
     pub info: BatchInfo,
+    /// For a transactional batch, the result of `TransactionCoordinators::admit_batches`.
+    pub precondition: Precondition,
     pub durability: Durability,
     pub arrival: Arrival,
     /// The time at which the append fails if too few replicas have the batch.
@@ -111,6 +114,7 @@ pub struct Fetch {
     pub bytes_max: u64,
     pub deadline: Monotonic,
     pub served_by: ServedBy,
+    pub isolation: Isolation,
     /// See [`FetchRequest::known_term`].
     pub known_term: Option<Term>,
 }
@@ -185,11 +189,12 @@ impl Partitions {
     /// # Errors
     /// Returns [`Busy`] if the process is stopping.
     pub async fn append(&self, topic: Writable<'_>, append: Append, sink: ReplySink) -> Result<(), Busy> {
-        let Append { group, bytes, info, durability, deadline, arrival } = append;
+        let Append { group, bytes, info, precondition, durability, deadline, arrival } = append;
         let (bytes, batch) = stamp(&topic.0.configs, &self.clock, bytes, info);
         let payload = Payload::Batch(bytes);
         let event = |request| {
-            let produce = ProduceRequest { request, group, in_term: None, batch, durability, deadline };
+            let produce =
+                ProduceRequest { request, group, in_term: None, batch, precondition, durability, deadline };
             Event::Produce { produce, payload }
         };
         let partition = self.traffic.received(
@@ -227,7 +232,8 @@ impl Partitions {
         let _ = self.shards.submit_when_room(Event::CompleteFetch { group, request }).await;
     }
 
-    /// Fetches records for a consumer. Waits for a new leader to learn its commit index.
+    /// Fetches records for a consumer. Waits for a new leader to learn its commit index. Markers and, for
+    /// `read_committed`, aborted batches are replaced by empty batches.
     ///
     /// # Errors
     /// Returns the partition's error.
@@ -239,7 +245,9 @@ impl Partitions {
     pub(crate) async fn peek(&self, fetch: Fetch) -> Result<FetchedBatches, FetchError> {
         self.retry_for_new_leader(|| async {
             let reply = self.shards.ask(|request| fetch_event(request, fetch)).await;
-            fetched(reply.map_err(|Busy| FetchError::Busy)?)
+            let mut found = fetched(reply.map_err(|Busy| FetchError::Busy)?)?;
+            found.hide_markers_and_aborted();
+            Ok(found)
         })
         .await
     }
@@ -400,8 +408,18 @@ fn found_offset(reply: OutReply) -> Result<FoundOffset, FetchError> {
 }
 
 fn fetch_event(request: RequestId, fetch: Fetch) -> Event<Payload> {
-    let Fetch { group, from, bytes_min, bytes_max, deadline, served_by, known_term } = fetch;
-    Event::Fetch(FetchRequest { request, group, from, bytes_min, bytes_max, deadline, served_by, known_term })
+    let Fetch { group, from, bytes_min, bytes_max, deadline, served_by, isolation, known_term } = fetch;
+    Event::Fetch(FetchRequest {
+        request,
+        group,
+        from,
+        bytes_min,
+        bytes_max,
+        deadline,
+        served_by,
+        isolation,
+        known_term,
+    })
 }
 
 /// Interprets a shard's reply to an append.
@@ -428,6 +446,8 @@ pub(crate) fn fetched(reply: OutReply) -> Result<FetchedBatches, FetchError> {
         OutReply::Fetched(found) => Ok(found),
         OutReply::Shard(Reply::Fetched(Ok(empty))) => Ok(FetchedBatches {
             batches: Vec::new(),
+            aborted: Vec::new(),
+            last_stable_offset: empty.last_stable_offset,
             start_offset: empty.start_offset,
             high_watermark: empty.high_watermark,
         }),

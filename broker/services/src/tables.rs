@@ -17,7 +17,7 @@ use raftline_machines::tables::limits::{APPEND_TIMEOUT, is_nearly_full};
 use raftline_machines::tables::{
     MemoryBudget, Operation, Outcome, Table, TableAnswer, TableError, freshness, is_repeatable,
 };
-use raftline_peer::machine_stream::Unanswered;
+use raftline_peer::machine_stream::{CallKind, Unanswered};
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::table::{TableReply, TableRequest, Usage, UsageRequest};
 use raftline_proto::time::Monotonic;
@@ -74,6 +74,7 @@ impl Tables {
             name: "table",
             is_bound_to: |topic| is_table(&topic.configs),
             follows_topics: false,
+            caller: None,
             pace: RuntimeConfig { append_timeout: APPEND_TIMEOUT, snapshot_after: u64::MAX },
             make: Box::new(move |image| {
                 Table::new(image.cluster.as_ref().map_or(0, |(id, _)| id.0), Arc::clone(&shared))
@@ -180,7 +181,10 @@ impl Tables {
         }
         let leader = leader().filter(|leader| *leader != self.own).ok_or(TableError::Unavailable)?;
         let encoded = TableRequest { operation: Some(request.clone()) }.encode_to_vec();
-        self.router.forward(leader, group, encoded.into()).await.map_or_else(unanswered, decode_answer)
+        self.router
+            .forward(leader, group, (CallKind::Table, encoded.into()))
+            .await
+            .map_or_else(unanswered, decode_answer)
     }
 
     /// Handles a request that another broker forwarded, and returns the encoded answer. Returns `None` if the request

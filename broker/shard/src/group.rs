@@ -530,6 +530,7 @@ impl Group {
             start_offset,
             high_watermark,
             end_offset,
+            oldest_transaction: None,
             followers: Vec::new(),
             failure,
         };
@@ -553,6 +554,7 @@ impl Group {
                 start_offset,
                 high_watermark,
                 end_offset,
+                oldest_transaction: None,
                 followers: RaftStatus::of(raft, self.leading, self.node)
                     .followers()
                     .into_iter()

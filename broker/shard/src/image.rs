@@ -70,6 +70,15 @@ impl MetadataImage {
         self.brokers.len() + founders.iter().filter(is_expected).count()
     }
 
+    /// Returns whether a Raft group is certain not to exist any more. False for a group that this image is too old to
+    /// know.
+    #[must_use]
+    pub fn is_deleted(&self, group: GroupId) -> bool {
+        let exists = || self.topics.iter().flat_map(|topic| &topic.partitions).any(|it| it.group == group);
+        // An unsafe recovery of the metadata can lose topics without deleting them.
+        self.deleted_groups.contains(group) || (self.recoveries > 0 && group < self.next_group && !exists())
+    }
+
     /// Returns the broker's rack, or `None` if it has none or is not registered.
     #[must_use]
     pub fn rack(&self, node: NodeId) -> Option<&str> {

@@ -9,7 +9,7 @@ use crate::group::{Group, WriteAdmission};
 use crate::partition::Partition;
 use crate::partition::retention::CleanupScope;
 use crate::topic_configs::Settings;
-use crate::types::{ProduceRequest, ReplicaDescription};
+use crate::types::{OpenTransaction, ProduceRequest, ReplicaDescription};
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -180,7 +180,10 @@ impl GroupKind {
     pub fn trimmed<P>(&mut self, context: &mut Context<'_, '_, P>) {
         match self {
             // A log performs one trim at a time, and more records may have been deleted during this one.
-            Self::Partition(partition) => partition.trim_applied(context),
+            Self::Partition(partition) => {
+                partition.transactions.forget_aborted_below(context.tail().start().offset);
+                partition.trim_applied(context);
+            }
             Self::Controller(controller) => controller.trim_log(context),
         }
     }
@@ -313,10 +316,19 @@ impl GroupKind {
         }
     }
 
+    /// Returns the open transaction that determines a partition's last stable offset.
+    pub fn oldest_transaction(&self) -> Option<OpenTransaction> {
+        match self {
+            Self::Partition(partition) => partition.transactions.oldest_open(),
+            Self::Controller(_) => None,
+        }
+    }
+
     /// Describes the replica for operators.
     pub fn describe(&self, group: &Group) -> ReplicaDescription {
         let mut description = group.describe(self.partition());
         if let Self::Partition(partition) = self {
+            description.oldest_transaction = partition.transactions.oldest_open();
             for follower in &mut description.followers {
                 follower.bytes_per_second = partition.catch_up.bytes_per_second(follower.node);
             }

@@ -41,7 +41,7 @@ mod pacer;
 mod partition;
 mod peers;
 mod replica;
-mod upgrade_hint;
+pub mod upgrade_hint;
 
 pub use clock_skew::{ClockDoubt, distance as wall_distance};
 pub use config::ShardConfig;

@@ -34,6 +34,17 @@ pub const FETCH_BYTES_MAX: u64 = 16 << 20;
 /// The number of partitions of `__consumer_offsets`, and therefore the number of group coordinators.
 pub const GROUP_PARTITIONS: u32 = 16;
 
+/// The number of partitions of `__transaction_state`, and therefore the number of transaction coordinators.
+pub const TRANSACTION_PARTITIONS: u32 = 16;
+
+/// The maximum number of open transactions in one partition. It is below [`PRODUCERS_MAX`], so that a new producer can
+/// always evict one without an open transaction.
+pub const OPEN_TRANSACTIONS_MAX: usize = 2_000;
+
+/// The maximum number of abort markers within one `read_committed` read. It bounds the list of aborted transactions
+/// that the read carries.
+pub const ABORTED_PER_READ: usize = 1_024;
+
 /// The maximum number of partitions in the cluster, over all topics.
 pub const CLUSTER_PARTITIONS_MAX: usize = 200_000;
 
@@ -60,7 +71,7 @@ pub const PREFERRED_CHECKS_PER_WAIT: u32 = 10;
 
 /// The highest feature level that this version supports. docs/upgrades.md lists the data formats that each level
 /// adds. A format is not written to disk or sent to a peer before the cluster reaches its level.
-pub const FEATURE_LEVEL_MAX: u32 = 11;
+pub const FEATURE_LEVEL_MAX: u32 = 12;
 
 /// The feature level that adds snapshots to the metadata log, and trims the log below them.
 pub const SNAPSHOT_LEVEL: u32 = 3;
@@ -94,6 +105,10 @@ pub const ACCESS_LEVEL: u32 = 10;
 
 /// The feature level that adds tables. An older broker would let clients produce to a table's topic.
 pub const TABLES_LEVEL: u32 = 11;
+
+/// The feature level that adds transactions: markers, their state in producer snapshots, `__transaction_state`, and
+/// pending offsets in `__consumer_offsets`.
+pub const TRANSACTIONS_LEVEL: u32 = 12;
 
 /// The maximum total number of credentials, ACLs and quotas in a cluster.
 pub const ACCESS_RECORDS_MAX: usize = 100_000;
@@ -160,3 +175,5 @@ pub const STAGGERED_AT_ONCE: usize = 64;
 
 /// The period to which [`STAGGERED_AT_ONCE`] applies.
 pub const STAGGER_INTERVAL: Duration = Duration::from_millis(20);
+
+const _: () = assert!(OPEN_TRANSACTIONS_MAX < PRODUCERS_MAX);

@@ -14,6 +14,8 @@ pub(crate) mod produce;
 pub(crate) mod producer_snapshots;
 pub(crate) mod producers;
 pub(crate) mod retention;
+pub(crate) mod transaction_index;
+pub(crate) mod transactions;
 
 use crate::group::Group;
 use crate::group::context::Context;
@@ -37,6 +39,7 @@ use raftline_proto::ids::{Index, NodeId, PartitionIndex, TopicId};
 use raftline_proto::time::Monotonic;
 use raftline_raft::types::LogStart;
 use retention::RetentionState;
+use transaction_index::TransactionIndex;
 
 /// A partition's state, apart from its log and its Raft state.
 #[derive(Debug)]
@@ -45,6 +48,7 @@ pub(crate) struct Partition {
     pub index: PartitionIndex,
     pub settings: Settings,
     pub producers: Producers,
+    pub transactions: TransactionIndex,
     /// Samples of when this replica reached each commit index, used to expire the state of idle idempotent producers.
     pub producer_ages: Marks,
     /// The produce requests that wait for their batch to commit.
@@ -78,6 +82,7 @@ impl Partition {
             index,
             settings,
             producers: Producers::default(),
+            transactions: TransactionIndex::default(),
             producer_ages: Marks::default(),
             quorum: Parking::default(),
             memory: Parking::default(),
@@ -120,7 +125,11 @@ impl Partition {
         match &entry.body {
             TailBody::Command(command) => self.apply_command((entry.id, entry.base_offset), command, context),
             TailBody::Data(info) => {
-                self.producers.committed(entry.id, entry.base_offset, info);
+                if let Some(change) = self.producers.committed(entry.id, entry.base_offset, info)
+                    && let Some(stamp) = info.producer
+                {
+                    self.transactions.apply(stamp.id, entry.base_offset, change, context.now().monotonic);
+                }
                 self.committed_bytes += u64::from(info.batch_bytes);
             }
             TailBody::Plain | TailBody::Metadata(_) | TailBody::Snapshot(_) => {}
@@ -191,6 +200,7 @@ impl Partition {
         self.machine_snapshots.reset();
         if applied < start.previous.index {
             self.producers.clear();
+            self.transactions = TransactionIndex::default();
         }
     }
 

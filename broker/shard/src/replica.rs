@@ -480,6 +480,7 @@ mod tests {
     use raftline_proto::entry::BatchInfo;
     use raftline_proto::ids::{GroupId, HardState, PartitionIndex, Term, TopicId};
     use raftline_proto::time::{Now, Timestamp};
+    use raftline_shard::types::Precondition;
 
     const NODE: NodeId = NodeId(1);
     const REQUEST: RequestId = RequestId(1);
@@ -537,10 +538,19 @@ mod tests {
                 base_timestamp: Timestamp(0),
                 max_timestamp: Timestamp(0),
                 producer: None,
+                role: BatchRole::Plain,
             };
             let deadline = Monotonic(1_000_000);
             let (request, group, in_term) = (REQUEST, GroupId(1), None);
-            let produce = ProduceRequest { request, group, batch, durability, in_term, deadline };
+            let produce = ProduceRequest {
+                request,
+                group,
+                batch,
+                durability,
+                in_term,
+                deadline,
+                precondition: Precondition::None,
+            };
             let settings = Settings::of(&BTreeMap::new());
             let partition = Partition::new(TopicId(1), PartitionIndex(0), settings);
             let (_, effects) =

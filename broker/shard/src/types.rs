@@ -10,6 +10,7 @@ mod effect;
 mod event;
 mod replica_rpc;
 mod storage;
+mod transactions;
 
 pub use client::{
     DeleteError, DeleteUpTo, Durability, EmptyFetch, FetchError, FetchRequest, FindBy, FollowerDescription,
@@ -28,3 +29,4 @@ pub use storage::{
     CompactionFacts, CompactionRule, DiskSpace, ExpiredPrefix, LivenessChange, LogConfig, OpenedGroup,
     ShardAlarm, Trim,
 };
+pub use transactions::{OpenTransaction, Precondition, ProducerDescription};

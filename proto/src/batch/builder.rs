@@ -17,6 +17,8 @@ pub struct Builder {
     codec: Codec,
     level: Option<i32>,
     producer: Option<ProducerBatch>,
+    /// The attribute bits other than the codec.
+    flags: u16,
     record_count: u32,
     base_timestamp: Timestamp,
     max_timestamp: Timestamp,
@@ -32,6 +34,7 @@ impl Builder {
             codec,
             level: None,
             producer: None,
+            flags: 0,
             record_count: 0,
             base_timestamp: Timestamp::default(),
             max_timestamp: Timestamp::default(),
@@ -48,6 +51,11 @@ impl Builder {
     /// Marks the batch as sent by an idempotent producer (KIP-98).
     pub const fn set_producer(&mut self, producer: ProducerBatch) {
         self.producer = Some(producer);
+    }
+
+    /// Marks the batch as part of its producer's transaction.
+    pub const fn set_transactional(&mut self) {
+        self.flags |= super::TRANSACTIONAL;
     }
 
     /// Appends a record.
@@ -136,7 +144,7 @@ impl Builder {
             batch_bytes: u32::try_from(batch.len()).expect("pushing keeps to the bound"),
             leader_epoch: -1,
             crc: 0,
-            attributes: Attributes::of_codec(codec),
+            attributes: Attributes(Attributes::of_codec(codec).0 | self.flags),
             offset_count: self.record_count,
             record_count: self.record_count,
             base_timestamp: self.base_timestamp,

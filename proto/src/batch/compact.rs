@@ -81,8 +81,15 @@ pub fn emptied(header: &BatchHeader) -> Bytes {
     with_checksum(header, vec![0; HEADER_BYTES])
 }
 
+/// Returns an empty batch with the same offsets, and without any producer or flags. It replaces a marker or an aborted
+/// batch for a reader that knows nothing about transactions, so that the reader still advances.
+#[must_use]
+pub fn placeholder(header: &BatchHeader) -> Bytes {
+    emptied(&BatchHeader { attributes: super::Attributes::default(), producer: None, ..*header })
+}
+
 /// Writes the header, with a new checksum, into the space before the records in `batch`.
-fn with_checksum(mut header: BatchHeader, mut batch: Vec<u8>) -> Bytes {
+pub(super) fn with_checksum(mut header: BatchHeader, mut batch: Vec<u8>) -> Bytes {
     batch[..HEADER_BYTES].copy_from_slice(&header.encode());
     header.crc = crc32c::crc32c(&batch[CRC_FROM..]);
     batch[..HEADER_BYTES].copy_from_slice(&header.encode());

@@ -55,8 +55,10 @@ pub enum BatchError {
     },
     /// The batch is a transaction marker, which clients may not write.
     Control,
-    /// The batch is part of a transaction. Transactions are not supported.
+    /// The batch is part of a transaction, but has no producer id, or its request has no transactional id.
     Transactional,
+    /// A stored control batch is not a valid transaction marker.
+    Marker,
     /// The batch has attribute bits that a client may not set.
     Attributes { found: u16 },
     /// One of the records is malformed.
@@ -216,9 +218,9 @@ impl fmt::Display for BatchError {
             }
             Self::Transactional => write!(
                 formatter,
-                "transactions are not supported: produce without \
-                 transactional.id"
+                "a transactional batch needs a producer id, and its request needs a transactional id"
             ),
+            Self::Marker => write!(formatter, "a control batch is not a valid transaction marker"),
             Self::Attributes { found } => {
                 write!(
                     formatter,

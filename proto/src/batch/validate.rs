@@ -5,11 +5,11 @@ use super::{BatchError, BatchHeader, CRC_FROM, Codec, HEADER_BYTES};
 use crate::entry::BatchInfo;
 use crate::limits::BATCH_BYTES_MAX;
 
-/// The attribute bits that a producer may set: only the codec.
-const CLIENT_ATTRIBUTES: u16 = 0x7;
+/// The attribute bits that a producer may set: the codec and the transactional flag.
+const CLIENT_ATTRIBUTES: u16 = 0x7 | super::TRANSACTIONAL;
 
 /// Validates a batch that a client wants to append. It must be exactly one batch of format 2, with base offset 0,
-/// consecutive offsets, a known codec, no transaction, consistent producer fields and a valid checksum. The records of
+/// consecutive offsets, a known codec, no marker, consistent producer fields and a valid checksum. The records of
 /// an uncompressed batch are also checked; [`super::scan`] checks compressed ones.
 ///
 /// # Errors
@@ -34,7 +34,7 @@ pub fn validate(bytes: &[u8]) -> Result<BatchInfo, BatchError> {
     if attributes.is_control() {
         return Err(BatchError::Control);
     }
-    if attributes.is_transactional() {
+    if attributes.is_transactional() && header.producer.is_none() {
         return Err(BatchError::Transactional);
     }
     if attributes.get() & !CLIENT_ATTRIBUTES != 0 {

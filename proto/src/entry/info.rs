@@ -1,12 +1,13 @@
 //! Converts between encoded entries and [`EntryInfo`], the view of an entry that Raft and the partition logic use.
 
-use super::{EntryBody, EntryError, EntryHeader, EntryInfo, EntryKind, HEADER_BYTES};
-use crate::batch::BatchHeader;
+use super::{BatchInfo, EntryBody, EntryError, EntryHeader, EntryInfo, EntryKind, HEADER_BYTES};
+use crate::batch::{BatchHeader, marker};
 use crate::command::Command;
 use crate::cursor::Reader;
 use crate::ids::{EntryId, GroupId, Offset};
 use crate::payload;
 use crate::snapshot::SnapshotPart;
+use crate::transactions::BatchRole;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
@@ -28,8 +29,8 @@ impl EntryInfo {
         Self { header, body }
     }
 
-    /// Decodes an entry's `payload`, whose checksum the caller has verified. For a data entry, only the batch header is
-    /// read and compared with the entry's header, so a prefix of [`crate::batch::HEADER_BYTES`] is enough.
+    /// Decodes an entry's `payload`, whose checksum the caller has verified. For a data entry, only the batch header and
+    /// a marker's record are read, so the header of any other batch is enough.
     ///
     /// # Errors
     /// Fails if the payload does not match the entry's kind or header.
@@ -40,7 +41,7 @@ impl EntryInfo {
                 Reader::new(payload).finish().map_err(|error| malformed(error.into()))?;
                 EntryBody::NoOp
             }
-            EntryKind::Data => EntryBody::Data(decode_batch(&header, payload)?.info()),
+            EntryKind::Data => EntryBody::Data(decode_batch(&header, payload)?),
             EntryKind::Membership => {
                 EntryBody::Membership(payload::decode_membership(payload).map_err(malformed)?)
             }
@@ -57,7 +58,7 @@ impl EntryInfo {
 }
 
 /// Decodes the batch header at the start of a data entry's payload, and checks it against the entry's header.
-fn decode_batch(header: &EntryHeader, payload: &[u8]) -> Result<BatchHeader, EntryError> {
+fn decode_batch(header: &EntryHeader, payload: &[u8]) -> Result<BatchInfo, EntryError> {
     let batch = BatchHeader::decode(payload).map_err(EntryError::Batch)?;
     let term = u64::try_from(batch.leader_epoch).unwrap_or(u64::MAX);
     let pairs = [
@@ -71,7 +72,11 @@ fn decode_batch(header: &EntryHeader, payload: &[u8]) -> Result<BatchHeader, Ent
             return Err(EntryError::Stamp { id: header.id, what, header: header_value, batch: batch_value });
         }
     }
-    Ok(batch)
+    let mut info = batch.info();
+    if batch.attributes.is_control() {
+        info.role = BatchRole::Marker(marker::decode(&batch, payload).map_err(EntryError::Batch)?);
+    }
+    Ok(info)
 }
 
 impl EntryBody {

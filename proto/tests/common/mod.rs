@@ -155,6 +155,7 @@ fn producer_state() -> impl Strategy<Value = ProducerState> {
                 last_sequence,
             })
             .collect(),
+        transaction: None,
     })
 }
 

@@ -6,14 +6,26 @@ use super::survey::Survey;
 use crate::recover::Frame;
 use bytes::Bytes;
 use raftline_proto::batch::compact::{Left, emptied, rewritten};
-use raftline_proto::batch::{BatchView, Record};
+use raftline_proto::batch::{BatchHeader, BatchView, Record};
 use raftline_proto::entry::{EntryHeader, EntryKind};
+use raftline_proto::ids::Index;
+use std::cell::Cell;
 
 /// The facts from which one compaction pass decides to keep, rewrite or drop each entry.
 pub(super) struct Filter<'a> {
     pub(super) survey: &'a Survey,
-    pub(super) keys: &'a KeyTable,
+    pub(super) target: Target<'a>,
     pub(super) rule: &'a CompactionRule,
+}
+
+/// The content that one pass removes.
+#[derive(Clone, Copy)]
+pub(super) enum Target<'a> {
+    /// Aborted records, and the superseded records of the keys in this table. The flag is set if the pass meets a
+    /// marker that is old enough to be removed.
+    Records(&'a KeyTable, &'a Cell<bool>),
+    /// The markers at these indexes, which are ascending.
+    Markers(&'a [Index]),
 }
 
 /// The decision for one entry.
@@ -57,27 +69,47 @@ impl Filter<'_> {
     }
 
     fn classify_batch(&self, frame: &Frame<'_>) -> EntryAction {
+        let (keys, has_old_markers) = match self.target {
+            Target::Records(keys, has_old_markers) => (keys, has_old_markers),
+            Target::Markers(indexes) => {
+                let is_listed = indexes.binary_search(&frame.header.id.index).is_ok();
+                return if is_listed { EntryAction::Remove } else { EntryAction::Keep };
+            }
+        };
+        let Ok(header) = BatchHeader::decode(frame.payload()) else { return EntryAction::Keep };
+        if header.attributes.is_control() {
+            has_old_markers.set(has_old_markers.get() || header.base_offset < self.rule.tombstones_before);
+            return EntryAction::Keep;
+        }
+        if self.survey.aborted.of(&header).is_some() {
+            return self.without_records(frame, &header);
+        }
         let Batch::Readable(view) = open_batch(frame.payload()) else { return EntryAction::Keep };
-        match rewritten(&view, |record| self.keeps(record)) {
+        match rewritten(&view, |record| self.keeps(keys, record)) {
             Ok(Left::Everything) | Err(_) => EntryAction::Keep,
             Ok(Left::Some(batch)) => EntryAction::Rewrite(batch),
-            Ok(Left::Nothing) if !self.is_last(&frame.header) => EntryAction::Remove,
-            Ok(Left::Nothing) => {
-                let empty = emptied(view.header());
-                // A batch that was already emptied is unchanged.
-                if empty == frame.payload() { EntryAction::Keep } else { EntryAction::Rewrite(empty) }
-            }
+            Ok(Left::Nothing) => self.without_records(frame, &header),
         }
     }
 
-    fn keeps(&self, record: &Record<'_>) -> bool {
+    /// Returns the decision for a batch that loses all its records.
+    fn without_records(&self, frame: &Frame<'_>, header: &BatchHeader) -> EntryAction {
+        if !self.is_last(&frame.header) {
+            return EntryAction::Remove;
+        }
+        let empty = emptied(header);
+        // A batch that was already emptied is unchanged.
+        if empty == frame.payload() { EntryAction::Keep } else { EntryAction::Rewrite(empty) }
+    }
+
+    fn keeps(&self, keys: &KeyTable, record: &Record<'_>) -> bool {
         // A record without a key is never superseded.
         let Some(key) = record.key else { return true };
         let hash = self.survey.hashes.of(key);
-        if !self.keys.covers(hash) {
+        if !keys.covers(hash) {
             return true;
         }
-        let is_last = self.keys.last_of(hash).is_none_or(|last| last <= record.offset);
+        let is_last = keys.last_of(hash).is_none_or(|last| last <= record.offset);
         let is_old_tombstone = record.value.is_none() && record.offset < self.rule.tombstones_before;
         is_last && !is_old_tombstone
     }

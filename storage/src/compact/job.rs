@@ -1,11 +1,12 @@
 //! Runs a compaction job. If the keys do not fit in memory, they are split into ranges of their hashes, with one pass
-//! over the log per range. A pass rewrites or skips each segment.
+//! over the log per range. A pass rewrites or skips each segment. A last pass removes obsolete transaction markers, if
+//! there are any.
 //!
 //! The job's memory is the key table, the largest batch twice (compressed and decompressed), a 1 MiB write buffer, and
 //! 48 bytes per 16 KiB of output.
 
 use super::compacted_file::CompactedFile;
-use super::filter::{EntryAction, Filter};
+use super::filter::{EntryAction, Filter, Target};
 use super::survey::Survey;
 use super::{Compacted, Compaction, CompactionRule, InputSegment, OutputSegment, TempFiles};
 use crate::disk::Disk;
@@ -17,6 +18,8 @@ use crate::segment::SegmentHeader;
 use raftline_proto::entry::gap::Gap;
 use raftline_proto::ids::{Index, Offset};
 use raftline_proto::time::Timestamp;
+use raftline_proto::transactions::AbortedSet;
+use std::cell::Cell;
 use std::io;
 use std::ops::ControlFlow;
 use std::path::PathBuf;
@@ -28,25 +31,26 @@ impl<D: Disk> Compaction<D> {
     /// # Errors
     /// On any error, the job's files are removed and the log is unchanged.
     pub fn run(self) -> Result<Compacted<D>, CompactionError> {
-        let Self { files, options, rule, before, mut pieces, cancelled } = self;
+        let Self { files, options, rule, before, mut pieces, aborted, cancelled } = self;
         let reading = InputReader { disk: &files.disk, cancelled: &cancelled };
-        let survey = Survey::of(&reading, &pieces, &rule)?;
-        let (mut round, mut share) = (0, Some(0));
+        let survey = Survey::of(&reading, &pieces, &rule, AbortedSet::new(&aborted))?;
+        let run_pass = |number, target: Target<'_>, pieces| {
+            let filter = Filter { survey: &survey, target, rule: &rule };
+            Pass { reading: &reading, files: &files, options, rule: &rule, before, filter, number }
+                .run(pieces)
+        };
+        let (mut round, mut share, has_old_markers) = (0, Some(0), Cell::new(false));
         while let Some(first) = share {
             let keys = survey.keys(&reading, &pieces, &rule, before.0, first)?;
             share = keys.next_share();
-            let filter = Filter { survey: &survey, keys: &keys, rule: &rule };
-            let work = Pass {
-                reading: &reading,
-                files: &files,
-                options,
-                rule: &rule,
-                before,
-                filter,
-                number: round,
-            };
-            pieces = work.run(pieces)?;
+            pieces = run_pass(round, Target::Records(&keys, &has_old_markers), pieces)?;
             round += 1;
+        }
+        if has_old_markers.get() {
+            let obsolete = survey.obsolete_markers(&reading, &pieces, &rule)?;
+            if !obsolete.is_empty() {
+                pieces = run_pass(round, Target::Markers(&obsolete), pieces)?;
+            }
         }
         let pieces = pieces.into_iter().filter_map(InputSegment::into_output).collect();
         Ok(Compacted { files, pieces })

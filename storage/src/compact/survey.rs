@@ -10,8 +10,11 @@ use super::{CompactionRule, InputSegment};
 use crate::disk::Disk;
 use crate::error::CompactionError;
 use crate::recover::Frame;
+use raftline_proto::batch::BatchHeader;
 use raftline_proto::entry::EntryKind;
 use raftline_proto::ids::{Index, Offset};
+use raftline_proto::transactions::AbortedSet;
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 /// The facts that all passes of a compaction need about the entries to be compacted.
@@ -19,6 +22,8 @@ pub(super) struct Survey {
     pub(super) hashes: KeyHasher,
     /// The last entry with a record batch among those to be compacted.
     pub(super) last_batch: Option<Index>,
+    /// The aborted transactions. Their records are removed, and supersede no others.
+    pub(super) aborted: AbortedSet,
 }
 
 impl Survey {
@@ -27,8 +32,9 @@ impl Survey {
         reading: &InputReader<'_, D>,
         pieces: &[InputSegment],
         rule: &CompactionRule,
+        aborted: AbortedSet,
     ) -> Result<Self, CompactionError> {
-        let mut survey = Self { hashes: KeyHasher::new(), last_batch: None };
+        let mut survey = Self { hashes: KeyHasher::new(), last_batch: None, aborted };
         for piece in pieces.iter().rev() {
             reading.for_each_frame(piece, |frame| {
                 let header = &frame.header;
@@ -69,10 +75,43 @@ impl Survey {
         }
         Ok(keys)
     }
+    /// Returns the indexes of the markers that may be removed: those below the rule's `tombstones_before` whose
+    /// transaction has no batch left. Without its marker, a remaining batch would look like an open transaction.
+    pub(super) fn obsolete_markers<D: Disk>(
+        &self,
+        reading: &InputReader<'_, D>,
+        pieces: &[InputSegment],
+        rule: &CompactionRule,
+    ) -> Result<Vec<Index>, CompactionError> {
+        let (mut obsolete, mut with_batches) = (Vec::new(), BTreeSet::new());
+        for piece in pieces.iter().filter(|piece| piece.header.base_offset < rule.tombstones_before) {
+            reading.for_each_frame(piece, |frame| {
+                if frame.header.kind == EntryKind::Data
+                    && frame.header.base_offset < rule.tombstones_before
+                    && let Ok(BatchHeader { producer: Some(stamp), attributes, .. }) =
+                        BatchHeader::decode(frame.payload())
+                    && attributes.is_transactional()
+                {
+                    let index = frame.header.id.index;
+                    if !attributes.is_control() {
+                        with_batches.insert(stamp.id);
+                    } else if !with_batches.remove(&stamp.id) && self.last_batch != Some(index) {
+                        obsolete.push(index);
+                    }
+                }
+                Ok(ControlFlow::Continue(()))
+            })?;
+        }
+        Ok(obsolete)
+    }
+
     /// Collects the key hashes of a batch, or none if any record is unreadable. Compaction keeps such a batch
     /// unchanged, so its records must not cause older records to be removed either.
     fn hash_keys(&self, frame: &Frame<'_>, into: &mut Vec<(KeyHash, Offset)>) {
         let Batch::Readable(view) = open_batch(frame.payload()) else { return };
+        if view.header().attributes.is_control() || self.aborted.of(view.header()).is_some() {
+            return;
+        }
         for record in view.records() {
             let Ok(record) = record else { return into.clear() };
             into.extend(record.key.map(|key| (self.hashes.of(key), record.offset)));

@@ -263,7 +263,13 @@ pub(crate) async fn fetch_offsets(
     let group = request.group;
     let partitions =
         if request.partitions.is_empty() { None } else { Some(flatten_partitions(request.partitions)?) };
-    let fetch = OffsetFetch { group: group.clone(), member_id: None, member_epoch: NOT_A_MEMBER, partitions };
+    let fetch = OffsetFetch {
+        group: group.clone(),
+        member_id: None,
+        member_epoch: NOT_A_MEMBER,
+        partitions,
+        require_stable: false,
+    };
     match ask(broker, context, GroupRequest::OffsetFetch(fetch)).await?.answer {
         Ok(GroupResponse::Offsets(mut offsets)) => {
             offsets.retain(|found| broker.admission.may_see_topic(context, &found.topic_partition.topic));

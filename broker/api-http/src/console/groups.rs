@@ -123,7 +123,13 @@ async fn members(
 }
 
 async fn committed(viewer: &Viewer, group: &str) -> Result<GroupProgress, HttpError> {
-    let fetch = OffsetFetch { group: group.to_owned(), member_id: None, member_epoch: -1, partitions: None };
+    let fetch = OffsetFetch {
+        group: group.to_owned(),
+        member_id: None,
+        member_epoch: -1,
+        partitions: None,
+        require_stable: false,
+    };
     let Ok(GroupResponse::Offsets(offsets)) = ask(viewer, GroupRequest::OffsetFetch(fetch)).await? else {
         return Err(unavailable("the group's coordinator cannot return offsets at the moment"));
     };

@@ -20,7 +20,7 @@ pub(super) fn explain(text: &str) -> Option<String> {
 }
 
 /// Pairs of a Kafka broker property and the Raftline configuration key that replaces it.
-const REPLACEMENTS: [(&str, &str); 23] = [
+const REPLACEMENTS: [(&str, &str); 24] = [
     ("node.id", "node-id"),
     ("broker.id", "node-id"),
     ("log.dir", "data-dir"),
@@ -37,6 +37,7 @@ const REPLACEMENTS: [(&str, &str); 23] = [
     ("log.retention.check.interval.ms", "cleanup-interval-ms"),
     ("auto.create.topics.enable", "auto-create-topics"),
     ("group.initial.rebalance.delay.ms", "group-initial-rebalance-delay-ms"),
+    ("transaction.max.timeout.ms", "transaction-timeout-max-ms"),
     ("max.connections", "max-connections"),
     ("ssl.keystore.location", "tls-cert"),
     ("ssl.truststore.location", "tls-client-ca"),

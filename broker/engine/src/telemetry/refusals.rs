@@ -7,7 +7,7 @@ use raftline_shard::types::{DeleteError, FetchError, ProduceError, Reply};
 #[derive(Debug, Default)]
 pub struct Refusals([Count; REASONS.len()]);
 
-const REASONS: [&str; 12] = [
+const REASONS: [&str; 13] = [
     "busy",
     "disk_full",
     "not_leader",
@@ -19,6 +19,7 @@ const REASONS: [&str; 12] = [
     "stopping",
     "storage",
     "too_large",
+    "transaction_state",
     "unknown_partition",
 ];
 
@@ -52,6 +53,7 @@ fn reason(reply: &Reply) -> Option<&'static str> {
             ProduceError::OutOfOrderSequence { .. } => "out_of_order_sequence",
             ProduceError::ProducerFenced { .. } => "producer_fenced",
             ProduceError::Stopping => "stopping",
+            ProduceError::Unverified | ProduceError::TransactionState => "transaction_state",
         },
         Reply::Fetched(Err(error)) | Reply::Offset(Err(error)) => match error {
             FetchError::UnknownGroup => "unknown_partition",

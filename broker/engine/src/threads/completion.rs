@@ -47,10 +47,13 @@ pub enum Completion {
     Stop,
 }
 
-/// The sizes, in bytes, that only a shard's own thread can measure.
+/// The sizes and times that only a shard's own thread can measure.
 #[derive(Debug)]
 pub struct ShardSizes {
+    /// The bytes of each log.
     pub logs: Vec<(GroupId, u64)>,
+    /// Since when the oldest open transaction of each led partition has been open.
+    pub oldest_transactions: Vec<(GroupId, raftline_proto::time::Monotonic)>,
     /// Bytes sent to each peer and not yet acknowledged.
     pub in_flight: BTreeMap<NodeId, u64>,
     /// Bytes that all shards have read from logs for clients, and that the clients have not received yet.

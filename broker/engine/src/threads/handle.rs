@@ -347,6 +347,8 @@ fn route(event: &Event<Payload>) -> Route {
         | Event::Fetch(FetchRequest { group, .. })
         | Event::ListOffset { group, .. }
         | Event::PeekOffset { group, .. }
+        | Event::CheckTransaction { group, .. }
+        | Event::DescribeProducers { group, .. }
         | Event::Barrier { group, .. }
         | Event::Side { group, .. }
         | Event::WriteSnapshot(SnapshotWrite { group, .. })
@@ -391,6 +393,8 @@ fn weigh(event: &Event<Payload>) -> (Class, usize) {
         Event::Fetch(_)
         | Event::ListOffset { .. }
         | Event::PeekOffset { .. }
+        | Event::CheckTransaction { .. }
+        | Event::DescribeProducers { .. }
         | Event::Barrier { .. }
         | Event::ReadSnapshot { .. }
         | Event::DeleteRecords { .. }

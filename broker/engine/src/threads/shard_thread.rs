@@ -216,6 +216,7 @@ impl<S: PeerSender> ShardThread<S> {
                 Completion::Measure(asker) => drop(asker.send(ShardSizes {
                     in_flight: self.shard.in_flight(),
                     logs: self.executor.log_sizes(),
+                    oldest_transactions: self.shard.oldest_transactions(),
                     read_and_held: self.executor.bytes_held(),
                 })),
                 Completion::Stop => self.stopping = true,

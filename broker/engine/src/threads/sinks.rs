@@ -87,6 +87,8 @@ pub(crate) enum Kind {
     Coordinate,
     Describe,
     Transfer,
+    CheckTransaction,
+    DescribeProducers,
 }
 
 impl Kind {
@@ -102,6 +104,8 @@ impl Kind {
             Event::ControllerCommand { .. } => Some(Self::Coordinate),
             Event::Describe { .. } => Some(Self::Describe),
             Event::Transfer { .. } => Some(Self::Transfer),
+            Event::CheckTransaction { .. } => Some(Self::CheckTransaction),
+            Event::DescribeProducers { .. } => Some(Self::DescribeProducers),
             _ => None,
         }
     }
@@ -120,6 +124,10 @@ impl Kind {
             Self::Coordinate => Reply::Controller(Err(ControllerError::OutcomeUnknown)),
             Self::Describe => Reply::Described(None),
             Self::Transfer => Reply::Transferring(0),
+            Self::CheckTransaction => {
+                Reply::TransactionChecked(Err(ProduceError::NotLeader { leader: None, term: Term::ZERO }))
+            }
+            Self::DescribeProducers => Reply::Producers(Err(not_leader())),
         })
     }
 }

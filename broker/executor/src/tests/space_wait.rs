@@ -2,6 +2,7 @@
 
 use super::world::batch_of;
 use super::*;
+use raftline_shard::types::Precondition;
 use raftline_shard::types::{Durability, ProduceRequest};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -16,6 +17,7 @@ fn produce(records: u32) -> Event<Payload> {
         batch: batch::validate(&batch).unwrap(),
         durability: Durability::Quorum,
         deadline: Monotonic::ZERO,
+        precondition: Precondition::None,
     };
     Event::Produce { produce, payload: Payload::Batch(batch) }
 }

@@ -4,6 +4,7 @@ use super::*;
 use crate::payload::{OutReply, SendOutcome};
 use crate::payload::{PeerBody, PeerMessage};
 use bytes::{Bytes, BytesMut};
+use raftline_proto::transactions::Isolation;
 use raftline_raft::types::Role;
 use raftline_shard::image::MetadataImage;
 use raftline_shard::types::{ControllerCommand, FetchRequest, LogRead, OpenedGroup, ServedBy, ShardAlarm};
@@ -331,6 +332,7 @@ pub fn read_effect(from: u64, up_to: u64, bytes_min: u64, bytes_max: u64) -> Eff
         deadline,
         served_by: ServedBy::Leader,
         known_term: None,
+        isolation: Isolation::ReadUncommitted,
     };
     Effect::Read(LogRead { fetch, up_to: Offset(up_to), force: false, start_offset: Offset::ZERO })
 }

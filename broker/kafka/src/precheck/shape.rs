@@ -158,6 +158,10 @@ impl Field {
         Self::new(name, Kind::Array(Element::Fixed(4)))
     }
 
+    pub(crate) const fn i64s(name: &'static str) -> Self {
+        Self::new(name, Kind::Array(Element::Fixed(8)))
+    }
+
     pub(crate) const fn texts(name: &'static str) -> Self {
         Self::new(name, Kind::Array(Element::Text))
     }

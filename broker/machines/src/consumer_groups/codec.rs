@@ -16,8 +16,10 @@
 //! | 6 | group | `ConsumerGroupTargetAssignmentMetadata` | version 0 |
 //! | 7 | group, member id | `ConsumerGroupTargetAssignmentMember` | version 0 |
 //! | 8 | group, member id | `ConsumerGroupCurrentMemberAssignment` | version 0; each topic's tag 0 holds its assignment epochs (KIP-1251) |
+//! | 10,000 | group, topic, partition, `i64` producer id | none | as type 1, then `i16` epoch, `i32` serial, `i64` order |
 //!
 //! Kafka no longer writes key type 4 since 4.1. Type 16 is Kafka's cache of regex matches, which Raftline recomputes.
+//! Type 10,000 is Raftline's own, and holds the pending offset of a transaction. Kafka's tools skip unknown types.
 //!
 //! Data that only Raftline stores is in the tagged field [`OWN_TAG`]: the epoch's timestamp in type 3, and topic names
 //! in types 7 and 8. Kafka stores only topic ids there. A leader may load the log before it learns of a newly created
@@ -61,6 +63,7 @@ impl GroupRecord {
         let kind = int16(&mut key)?;
         let record = match kind {
             kind::OFFSET => read::offset(&mut key, value)?,
+            kind::PENDING_OFFSET => read::pending_offset(&mut key, value)?,
             kind::CLASSIC => read::classic(&mut key, value)?,
             kind::CONSUMER => read::consumer(&mut key, value)?,
             kind::CONSUMER_MEMBER => read::consumer_member(&mut key, value)?,
@@ -101,6 +104,7 @@ mod kind {
     pub const CONSUMER_TARGET_EPOCH: i16 = 6;
     pub const CONSUMER_TARGET: i16 = 7;
     pub const CONSUMER_CURRENT: i16 = 8;
+    pub const PENDING_OFFSET: i16 = 10_000;
 }
 
 /// The version of the record values for offsets and classic groups: the last version before Kafka's flexible encoding.

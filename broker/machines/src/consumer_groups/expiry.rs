@@ -51,7 +51,7 @@ impl LeaderContext<'_> {
                 }
                 // Retention counts from the commit or from the time the group became empty, whichever is later.
                 let since = since.map_or(value.commit_timestamp, |since| since.max(value.commit_timestamp));
-                if self.is_old(since) && !self.turn.log.is_pending(id, &key) {
+                if self.is_old(since) && !self.turn.log.is_pending(id, &key) && !self.is_unstable(id, &key) {
                     tombstones.push(offset_record(id, key, None));
                 }
             }

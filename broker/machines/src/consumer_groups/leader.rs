@@ -8,6 +8,7 @@ use super::held_heartbeats::HeldHeartbeats;
 use super::limits::{GROUPS_MAX, GroupsConfig, MEMBERS_MAX};
 use super::pending_log::{CallContext, PendingLog};
 use super::store::Store;
+use super::transactional::RecentMarkers;
 use super::types::{
     ConsumerHeartbeat, GroupError, GroupRequest, GroupResponse, Heartbeat, JoinGroup, LeaveGroup, LeftMember,
     SyncGroup,
@@ -25,6 +26,7 @@ pub(super) struct LeaderState {
     pub groups: LiveGroups,
     pub log: PendingLog,
     pub expressions: ExpressionCache,
+    pub markers: RecentMarkers,
     /// The time of the next check for expired offsets.
     pub cleanup_at: Monotonic,
 }
@@ -61,6 +63,7 @@ pub(super) struct LeaderContext<'a> {
     pub topics: Option<&'a Topics>,
     pub groups: &'a mut LiveGroups,
     pub expressions: &'a mut ExpressionCache,
+    pub markers: &'a mut RecentMarkers,
     pub turn: CallContext<'a>,
 }
 
@@ -74,7 +77,8 @@ impl LeaderState {
             }
         }
         let cleanup_at = now.monotonic + config.offsets_check_interval;
-        Self { groups, log: PendingLog::default(), expressions: ExpressionCache::default(), cleanup_at }
+        let (log, markers) = (PendingLog::new(store), RecentMarkers::new(now.monotonic));
+        Self { groups, log, expressions: ExpressionCache::default(), markers, cleanup_at }
     }
 }
 
@@ -224,7 +228,12 @@ impl LeaderContext<'_> {
             GroupRequest::Sync(sync) => self.sync(sync, id),
             GroupRequest::Heartbeat(heartbeat) => self.heartbeat(&heartbeat, id),
             GroupRequest::Leave(leave) => self.leave(leave, id),
-            GroupRequest::OffsetCommit(commit) => self.commit_offsets(commit, id),
+            GroupRequest::OffsetCommit(commit) => self.commit_offsets(commit, None, id),
+            GroupRequest::TransactionalCommit(commit, within) => {
+                self.commit_offsets(commit, Some(&within), id)
+            }
+            GroupRequest::Marker(write) => self.end_transaction(&write, id),
+            GroupRequest::PendingProducers => self.list_pending_producers(id),
             GroupRequest::OffsetFetch(fetch) => self.fetch_offsets(fetch, id),
             GroupRequest::OffsetDelete(delete) => self.delete_offsets(delete, id),
             GroupRequest::DeleteGroup { group } => self.delete_group(&group, id),

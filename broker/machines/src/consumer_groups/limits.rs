@@ -215,3 +215,11 @@ const _: () = assert!(
 
 /// The heartbeat interval while partitions move between members. It is short because each step needs a heartbeat.
 pub const RECONCILING_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The most offsets that open transactions have pending in one partition of `__consumer_offsets`. Error:
+/// `INVALID_COMMIT_OFFSET_SIZE`.
+pub const PENDING_OFFSETS_MAX: usize = 200_000;
+
+/// The number of producers whose last marker a leader remembers. At the limit it forgets all, and the transactional
+/// commits that are being verified at that moment fail with a retriable error.
+pub const MARKERS_REMEMBERED: usize = 65_536;

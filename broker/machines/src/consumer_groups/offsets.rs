@@ -5,12 +5,13 @@ use super::committed_offsets::CommittedOffsets;
 use super::consumer::Topics;
 use super::expression_cache::{Catalog, TopicNames};
 use super::leader::{LeaderContext, ProtocolState};
-use super::limits::{GROUP_OFFSETS_MAX, GROUPS_MAX, OFFSET_METADATA_BYTES_MAX};
+use super::limits::{GROUP_OFFSETS_MAX, GROUPS_MAX, OFFSET_METADATA_BYTES_MAX, PENDING_OFFSETS_MAX};
+use super::pending_offsets::tombstone;
 use super::record::{GroupRecord, OffsetValue};
 use super::store::OffsetKey;
 use super::types::{
     FetchedOffset, GroupError, GroupResponse, OffsetCommit, OffsetDelete, OffsetFetch, PartitionOutcome,
-    TopicPartition,
+    TopicPartition, VerifiedTransaction,
 };
 use alloc::collections::BTreeSet;
 use alloc::string::String;
@@ -18,8 +19,17 @@ use alloc::vec::Vec;
 use raftline_shard::types::RequestId;
 
 impl LeaderContext<'_> {
-    pub(super) fn commit_offsets(&mut self, commit: OffsetCommit, request: RequestId) {
-        if let Err(error) = self.check_commit(&commit) {
+    pub(super) fn commit_offsets(
+        &mut self,
+        commit: OffsetCommit,
+        transaction: Option<&VerifiedTransaction>,
+        request: RequestId,
+    ) {
+        let checked = match transaction {
+            Some(transaction) => self.check_transactional_commit(&commit, transaction),
+            None => self.check_commit(&commit),
+        };
+        if let Err(error) = checked {
             self.turn.refuse(request, error);
             return;
         }
@@ -49,7 +59,13 @@ impl LeaderContext<'_> {
                     metadata: asked.metadata,
                     commit_timestamp: self.turn.now.wall,
                 };
-                records.push(offset_record(&commit.group, key, Some(value)));
+                if let Some(transaction) = transaction {
+                    records.push(self.pending_record(transaction, (&commit.group, key), value));
+                } else {
+                    records
+                        .extend(self.turn.log.transactional.of_partition(&commit.group, &key).map(tombstone));
+                    records.push(offset_record(&commit.group, key, Some(value)));
+                }
             }
             outcomes.push(PartitionOutcome { topic_partition: asked.topic_partition, error });
         }
@@ -63,7 +79,7 @@ impl LeaderContext<'_> {
             self.turn.refuse(request, error);
             return;
         }
-        let fetched = match fetch.partitions {
+        let mut fetched: Vec<FetchedOffset> = match fetch.partitions {
             Some(partitions) => {
                 partitions.into_iter().map(|asked| self.fetched(&fetch.group, asked)).collect()
             }
@@ -76,6 +92,13 @@ impl LeaderContext<'_> {
                 named.collect()
             }
         };
+        for one in fetched.iter_mut().filter(|_| fetch.require_stable) {
+            let TopicPartition { topic, partition } = one.topic_partition.clone();
+            if self.is_unstable(&fetch.group, &(topic, partition)) {
+                *one =
+                    FetchedOffset { is_unstable: true, ..fetched_offset(one.topic_partition.clone(), None) };
+            }
+        }
         self.turn.respond(request, Ok(GroupResponse::Offsets(fetched)));
     }
 
@@ -108,6 +131,7 @@ impl LeaderContext<'_> {
             let key = (asked.topic.clone(), asked.partition);
             let mut error = checked.err();
             if error.is_none() {
+                records.extend(self.turn.log.transactional.of_partition(&delete.group, &key).map(tombstone));
                 // An offset can be deleted even if its partition no longer exists.
                 if self.turn.log.has_planned_offset(self.store, &delete.group, &key) {
                     records.push(offset_record(&delete.group, key, None));
@@ -125,7 +149,8 @@ impl LeaderContext<'_> {
     /// Returns tombstones for all offsets of the group, including those whose records are not yet committed in the log.
     pub(super) fn offset_tombstones(&self, group: &str) -> Vec<GroupRecord> {
         let keys = self.turn.log.planned_offsets(self.store, group);
-        keys.into_iter().map(|key| offset_record(group, key, None)).collect()
+        let pending = self.turn.log.transactional.of_group(group).map(tombstone);
+        keys.into_iter().map(|key| offset_record(group, key, None)).chain(pending).collect()
     }
 
     /// Appends tombstones for the offsets of deleted topics, in all groups.
@@ -143,6 +168,8 @@ impl LeaderContext<'_> {
             let tombstones = keys.map(|key| offset_record(&group, key, None)).collect();
             self.turn.append_each(tombstones);
         }
+        let pending = self.turn.log.transactional.after(None).filter(|(key, _)| gone.contains(&key.topic));
+        self.turn.append_each(pending.map(tombstone).collect());
     }
 
     /// Returns whether the group has members, a group record or offsets.
@@ -157,6 +184,29 @@ impl LeaderContext<'_> {
             // The group has only offsets, or this commit creates it.
             None if commit.generation < 0 => Ok(()),
             None => Err(GroupError::IllegalGeneration),
+        }
+    }
+
+    /// Checks a commit within a transaction. Producers from before KIP-447 name no member, and are not checked against
+    /// the group.
+    fn check_transactional_commit(
+        &mut self,
+        commit: &OffsetCommit,
+        transaction: &VerifiedTransaction,
+    ) -> Result<(), GroupError> {
+        self.markers.check(transaction)?;
+        if self.turn.log.transactional.len() + commit.offsets.len() > PENDING_OFFSETS_MAX {
+            return Err(GroupError::InvalidCommitOffsetSize);
+        }
+        if commit.generation < 0 && commit.member_id.is_empty() && commit.instance_id.is_none() {
+            return Ok(());
+        }
+        match self.check_commit(commit) {
+            // The member belongs to the current generation, and only waits for its assignment.
+            Err(GroupError::RebalanceInProgress) => Ok(()),
+            // Producers do not know this error.
+            Err(GroupError::StaleMemberEpoch) => Err(GroupError::IllegalGeneration),
+            checked => checked,
         }
     }
 
@@ -222,7 +272,14 @@ fn fetched_offset(topic_partition: TopicPartition, value: Option<&OffsetValue>) 
             offset: value.offset,
             leader_epoch: value.leader_epoch,
             metadata: value.metadata.clone(),
+            is_unstable: false,
         },
-        None => FetchedOffset { topic_partition, offset: -1, leader_epoch: -1, metadata: String::new() },
+        None => FetchedOffset {
+            topic_partition,
+            offset: -1,
+            leader_epoch: -1,
+            metadata: String::new(),
+            is_unstable: false,
+        },
     }
 }

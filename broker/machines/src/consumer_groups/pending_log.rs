@@ -5,6 +5,7 @@
 
 use super::committed_offsets::CommittedOffsets;
 use super::limits::GroupsConfig;
+use super::pending_offsets::PendingOffsets;
 use super::record::{Assignment, GroupRecord};
 use super::store::{OffsetKey, Store};
 use super::types::{Answer, GroupError, GroupOutput, GroupResponse};
@@ -37,6 +38,10 @@ pub(super) struct PendingLog {
     offsets: BTreeMap<String, BTreeMap<OffsetKey, PendingOffset>>,
     /// The number of uncommitted records of each group, excluding offset commits. Invariant: no count is zero.
     groups: BTreeMap<String, u64>,
+    /// The pending offsets of transactions, as they will be once all records are committed.
+    pub transactional: PendingOffsets,
+    /// The position after the last record of a pending offset.
+    transactional_through: u64,
 }
 
 /// A summary of the uncommitted records that were dropped after a rejected append.
@@ -46,6 +51,8 @@ pub(super) struct DiscardedRecords {
     pub offsets: BTreeSet<String>,
     /// The groups whose uncommitted membership or assignment records were dropped.
     pub groups: BTreeSet<String>,
+    /// Whether records of pending offsets were dropped.
+    pub has_transactional: bool,
     /// All actions that were waiting for a commit.
     pub withheld: Vec<CommitAction>,
 }
@@ -129,6 +136,11 @@ impl CallContext<'_> {
 }
 
 impl PendingLog {
+    /// Creates the state of a leader that has appended nothing yet.
+    pub fn new(store: &Store) -> Self {
+        Self { transactional: store.transactional.clone(), ..Self::default() }
+    }
+
     /// Returns the number of actions that wait for a commit.
     pub fn withheld(&self) -> usize {
         self.withheld.len()
@@ -147,7 +159,9 @@ impl PendingLog {
         self.applied += 1;
         if let GroupRecord::Offset { group, topic, partition, value: _ } = record {
             self.offset_applied(group, &(topic.clone(), *partition));
-        } else if let Some(count) = self.groups.get_mut(record.group()) {
+        } else if !matches!(record, GroupRecord::PendingOffset { .. })
+            && let Some(count) = self.groups.get_mut(record.group())
+        {
             *count -= 1;
             if *count == 0 {
                 self.groups.remove(record.group());
@@ -157,9 +171,14 @@ impl PendingLog {
     }
 
     /// Discards all uncommitted records, and returns a summary of them with the actions that waited for their commit.
-    pub fn refuse(&mut self) -> DiscardedRecords {
+    pub fn refuse(&mut self, store: &Store) -> DiscardedRecords {
+        let has_transactional = self.transactional_through > self.applied;
+        if has_transactional {
+            self.transactional.clone_from(&store.transactional);
+        }
         self.applied = self.appended;
         DiscardedRecords {
+            has_transactional,
             offsets: core::mem::take(&mut self.offsets).into_keys().collect(),
             groups: core::mem::take(&mut self.groups).into_keys().collect(),
             withheld: self.take_all().into(),
@@ -242,14 +261,17 @@ impl PendingLog {
     }
 
     fn track(&mut self, records: &[GroupRecord]) {
-        self.appended += records.len() as u64;
         for record in records {
+            self.appended += 1;
             if let GroupRecord::Offset { group, topic, partition, value } = record {
                 let offsets = self.offsets.entry(group.clone()).or_default();
                 let fresh = PendingOffset { count: 0, last_is_value: false };
                 let under_way = offsets.entry((topic.clone(), *partition)).or_insert(fresh);
                 under_way.count += 1;
                 under_way.last_is_value = value.is_some();
+            } else if let GroupRecord::PendingOffset { key, value } = record {
+                self.transactional.apply(key, value.as_ref());
+                self.transactional_through = self.appended;
             } else {
                 *self.groups.entry(String::from(record.group())).or_default() += 1;
             }
@@ -276,6 +298,9 @@ fn record_bytes(record: &GroupRecord) -> usize {
     let value = match record {
         GroupRecord::Offset { topic, value, .. } => {
             topic.len() + value.as_ref().map_or(0, |value| value.metadata.len())
+        }
+        GroupRecord::PendingOffset { key, value } => {
+            key.topic.len() + value.as_ref().map_or(0, |value| value.offset.metadata.len())
         }
         GroupRecord::ConsumerMember { value, .. } => {
             let topics = value.iter().flat_map(|member| &member.subscribed_topics);

@@ -6,7 +6,9 @@ use super::types::GroupProtocol;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
+use raftline_proto::ids::ProducerId;
 use raftline_proto::time::Timestamp;
+use raftline_proto::transactions::Serial;
 
 /// Sets of partition numbers, by topic name. Invariant: no set is empty.
 pub type Assignment = BTreeMap<String, BTreeSet<i32>>;
@@ -25,6 +27,8 @@ pub enum GroupRecord {
         partition: i32,
         value: Option<OffsetValue>,
     },
+    /// An offset that an open transaction has committed.
+    PendingOffset { key: PendingKey, value: Option<PendingValue> },
     /// A classic group's generation with its assignment.
     Classic { group: String, value: Option<ClassicValue> },
     /// The epoch of a KIP-848 group, and a hash of the topics that it subscribes to.
@@ -45,6 +49,7 @@ impl GroupRecord {
     pub fn group(&self) -> &str {
         match self {
             Self::Offset { group, .. }
+            | Self::PendingOffset { key: PendingKey { group, .. }, .. }
             | Self::Classic { group, .. }
             | Self::Consumer { group, .. }
             | Self::ConsumerTargetEpoch { group, .. }
@@ -66,6 +71,27 @@ pub struct OffsetValue {
     pub metadata: String,
     /// The time of the commit, used for retention.
     pub commit_timestamp: Timestamp,
+}
+
+/// The group, partition and producer of a pending offset.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct PendingKey {
+    pub group: String,
+    pub topic: String,
+    pub partition: i32,
+    pub producer: ProducerId,
+}
+
+/// The stored state of a pending offset.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PendingValue {
+    pub offset: OffsetValue,
+    /// The producer's epoch.
+    pub epoch: u16,
+    /// The transaction's serial, which its marker will carry.
+    pub serial: Serial,
+    /// A number that is higher than that of all earlier pending offsets of the same group and partition.
+    pub order: u64,
 }
 
 /// The stored state of a classic group, written when a generation has its assignment or the group becomes empty.

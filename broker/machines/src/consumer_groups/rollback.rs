@@ -17,7 +17,7 @@ impl Groups {
     /// Heartbeats and offset fetches therefore keep working, and a member whose commits fail stays in its group.
     pub(super) fn discard_uncommitted(&mut self, now: Now, outputs: &mut Vec<GroupOutput>) {
         let Some(mut leading) = self.leader_context(now, outputs) else { return };
-        let refused = leading.turn.log.refuse();
+        let refused = leading.turn.log.refuse(leading.store);
         for id in &refused.groups {
             leading.revert_group(id);
         }
@@ -57,7 +57,7 @@ impl LeaderContext<'_> {
             match after {
                 CommitAction::Respond { request, group, response } => {
                     let records = refused.groups.contains(&group);
-                    let offsets = refused.offsets.contains(&group);
+                    let offsets = refused.has_transactional || refused.offsets.contains(&group);
                     if depends_on_discarded(&response, records, offsets) {
                         self.turn.refuse(request, GroupError::CoordinatorLoadInProgress);
                     } else {
@@ -87,6 +87,7 @@ const fn depends_on_discarded(response: &GroupResponse, records: bool, offsets: 
         | GroupResponse::Offsets(_)
         | GroupResponse::Described(_)
         | GroupResponse::Listed(_)
+        | GroupResponse::PendingProducers(_)
         | GroupResponse::ConsumerHeartbeat(_)
         | GroupResponse::ConsumerDescribed(_) => records,
     }

@@ -10,7 +10,7 @@
 //! ```
 
 use super::Groups;
-use super::record::{GroupRecord, OffsetValue};
+use super::record::{GroupRecord, OffsetValue, PendingKey};
 use crate::machine::{KeyValue, StatePart};
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -34,6 +34,8 @@ pub enum Cursor {
         /// The member that the record belongs to, or empty for a group-level record.
         member_id: String,
     },
+    /// An offset of an open transaction.
+    Pending(PendingKey),
 }
 
 const OFFSETS: u8 = 1;
@@ -53,19 +55,30 @@ impl Groups {
     /// Encodes the snapshot part that follows `after`.
     pub(super) fn encode_snapshot_part(&self, after: Option<&Cursor>, bytes_max: usize) -> StatePart<Cursor> {
         let mut packer = PartEncoder { writer: Writer::new(), bytes_max, records: 0 };
-        let next = self.fill_part(after, &mut packer);
+        let next = match after {
+            Some(Cursor::Pending(key)) => self.fill_pending(Some(key), &mut packer),
+            _ => self.fill_part(after, &mut packer).or_else(|| self.fill_pending(None, &mut packer)),
+        };
         StatePart { state: packer.writer.into_bytes(), records: packer.records, next }
     }
 
-    /// Fills `packer` with the state that follows `after`. Returns the last item written, or `None` at the end of the
-    /// state.
+    fn fill_pending(&self, after: Option<&PendingKey>, packer: &mut PartEncoder) -> Option<Cursor> {
+        let (last, _) = self.store.transactional.after(after).find(|(key, value)| {
+            let record = GroupRecord::PendingOffset { key: (*key).clone(), value: Some((*value).clone()) };
+            packer.record(self.key_and_value(&record))
+        })?;
+        Some(Cursor::Pending(last.clone()))
+    }
+
+    /// Fills `packer` with the offsets and groups that follow `after`. Returns the last item written, or `None` after
+    /// the last group.
     fn fill_part(&self, after: Option<&Cursor>, packer: &mut PartEncoder) -> Option<Cursor> {
         let place = match after {
             None => self.fill_offsets("", None, packer),
             Some(Cursor::Offset { group, topic, partition }) => {
                 self.fill_offsets(group, Some((topic, *partition)), packer)
             }
-            Some(Cursor::Classic { .. } | Cursor::Consumer { .. }) => None,
+            Some(Cursor::Classic { .. } | Cursor::Consumer { .. } | Cursor::Pending(_)) => None,
         };
         if place.is_some() {
             return place;
@@ -73,7 +86,7 @@ impl Groups {
         let classic_from = match after {
             Some(Cursor::Classic { group }) => Some(Excluded(group.as_str())),
             Some(Cursor::Offset { .. }) | None => Some(Unbounded),
-            Some(Cursor::Consumer { .. }) => None,
+            Some(Cursor::Consumer { .. } | Cursor::Pending(_)) => None,
         };
         if let Some(from) = classic_from {
             for (group, value) in self.store.classic.range::<str, _>((from, Unbounded)) {
@@ -87,7 +100,7 @@ impl Groups {
             Some(Cursor::Consumer { group, kind, member_id }) => {
                 (group.as_str(), Some((*kind, member_id.as_str())))
             }
-            Some(Cursor::Offset { .. } | Cursor::Classic { .. }) | None => ("", None),
+            Some(Cursor::Offset { .. } | Cursor::Classic { .. } | Cursor::Pending(_)) | None => ("", None),
         };
         for (group, state) in self.store.consumer.range::<str, _>((Included(group_from), Unbounded)) {
             let done = done.filter(|_| group == group_from);
@@ -217,7 +230,10 @@ impl PartEncoder {
 /// Returns the sort key of a record within its KIP-848 group.
 fn rank(record: &GroupRecord) -> (u8, &str) {
     match record {
-        GroupRecord::Offset { .. } | GroupRecord::Classic { .. } | GroupRecord::Consumer { .. } => (0, ""),
+        GroupRecord::Offset { .. }
+        | GroupRecord::PendingOffset { .. }
+        | GroupRecord::Classic { .. }
+        | GroupRecord::Consumer { .. } => (0, ""),
         GroupRecord::ConsumerTargetEpoch { .. } => (1, ""),
         GroupRecord::ConsumerMember { member_id, .. } => (2, member_id),
         GroupRecord::ConsumerTarget { member_id, .. } => (3, member_id),

@@ -1,6 +1,7 @@
 //! The state built from committed records. It is the same on every replica, and is all that a new leader starts with.
 
 use super::committed_offsets::CommittedOffsets;
+use super::pending_offsets::PendingOffsets;
 use super::record::{
     Assignment, ClassicValue, ConsumerMemberValue, ConsumerValue, CurrentValue, GroupRecord, OffsetValue,
 };
@@ -14,6 +15,7 @@ pub(super) type OffsetKey = (String, i32);
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Store {
     pub offsets: BTreeMap<String, CommittedOffsets>,
+    pub transactional: PendingOffsets,
     pub classic: BTreeMap<String, ClassicValue>,
     pub consumer: BTreeMap<String, ConsumerState>,
 }
@@ -52,6 +54,7 @@ impl Store {
                     }
                 }
             }
+            GroupRecord::PendingOffset { key, value } => self.transactional.apply(key, value.as_ref()),
             GroupRecord::Classic { group, value } => put(&mut self.classic, group, value.as_ref()),
             GroupRecord::Consumer { .. }
             | GroupRecord::ConsumerTargetEpoch { .. }
@@ -83,7 +86,10 @@ impl Store {
             .iter()
             .map(|(group, value)| GroupRecord::Classic { group: group.clone(), value: Some(value.clone()) });
         let consumer = self.consumer.iter().flat_map(|(group, state)| state.records(group));
-        offsets.chain(classic).chain(consumer)
+        let pending = self.transactional.after(None);
+        let pending = pending
+            .map(|(key, value)| GroupRecord::PendingOffset { key: key.clone(), value: Some(value.clone()) });
+        offsets.chain(classic).chain(consumer).chain(pending)
     }
 
     /// Returns a group's committed offset for one partition.
@@ -135,7 +141,7 @@ impl ConsumerState {
             GroupRecord::ConsumerCurrent { member_id, value, .. } => {
                 put(&mut self.currents, member_id, value.as_ref());
             }
-            GroupRecord::Offset { .. } | GroupRecord::Classic { .. } => {}
+            GroupRecord::Offset { .. } | GroupRecord::PendingOffset { .. } | GroupRecord::Classic { .. } => {}
         }
     }
 }

@@ -17,12 +17,12 @@ pub use consumer::{
 pub use error::GroupError;
 pub use offsets::{
     CommitOffset, FetchedOffset, GroupListing, GroupType, ListGroups, OffsetCommit, OffsetDelete,
-    OffsetFetch, PartitionOutcome, TopicPartition,
+    OffsetFetch, PartitionOutcome, PendingProducer, TopicPartition, VerifiedTransaction,
 };
 pub use topic_filter::TopicFilter;
 
 use super::record::GroupRecord;
-use crate::machine::Freshness;
+use crate::machine::{Freshness, MarkerWrite};
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -39,6 +39,12 @@ pub enum GroupRequest {
     Leave(LeaveGroup),
     /// OffsetCommit (API 8).
     OffsetCommit(OffsetCommit),
+    /// TxnOffsetCommit (API 28).
+    TransactionalCommit(OffsetCommit, VerifiedTransaction),
+    /// The end of a transaction, for the pending offsets of all groups.
+    Marker(MarkerWrite),
+    /// DescribeProducers (API 61).
+    PendingProducers,
     /// OffsetFetch (API 9), for one group.
     OffsetFetch(OffsetFetch),
     /// OffsetDelete (API 47).
@@ -60,15 +66,17 @@ pub enum GroupRequest {
 
 impl GroupRequest {
     /// Returns the consistency that the request needs. Reads are linearizable, because a consumer that received a stale
-    /// offset would process records twice.
+    /// offset would process records twice. So is a marker, because a deposed leader may lack the offsets that it ends.
     #[must_use]
     pub const fn freshness(&self) -> Freshness {
-        let reads =
-            matches!(self, Self::OffsetFetch(_) | Self::Describe { .. } | Self::ConsumerDescribe { .. });
+        let reads = matches!(
+            self,
+            Self::OffsetFetch(_) | Self::Marker(_) | Self::Describe { .. } | Self::ConsumerDescribe { .. }
+        );
         if reads { Freshness::Linearizable } else { Freshness::Local }
     }
 
-    /// Returns the id of the addressed group, or `None` for ListGroups.
+    /// Returns the id of the addressed group, or `None` if the request concerns all groups.
     #[must_use]
     pub fn group(&self) -> Option<&str> {
         Some(match self {
@@ -77,6 +85,7 @@ impl GroupRequest {
             | Self::Heartbeat(Heartbeat { group, .. })
             | Self::Leave(LeaveGroup { group, .. })
             | Self::OffsetCommit(OffsetCommit { group, .. })
+            | Self::TransactionalCommit(OffsetCommit { group, .. }, _)
             | Self::OffsetFetch(OffsetFetch { group, .. })
             | Self::OffsetDelete(OffsetDelete { group, .. })
             | Self::ConsumerHeartbeat(ConsumerHeartbeat { group, .. })
@@ -84,7 +93,7 @@ impl GroupRequest {
             | Self::DeleteGroup { group }
             | Self::Describe { group }
             | Self::ConsumerDescribe { group } => group,
-            Self::List(_) => return None,
+            Self::List(_) | Self::Marker(_) | Self::PendingProducers => return None,
         })
     }
 }
@@ -109,6 +118,8 @@ pub enum GroupResponse {
     Described(ClassicDescription),
     /// The result of [`GroupRequest::List`], sorted by group id.
     Listed(Vec<GroupListing>),
+    /// The result of [`GroupRequest::PendingProducers`].
+    PendingProducers(Vec<PendingProducer>),
     /// The result of [`GroupRequest::ConsumerHeartbeat`].
     ConsumerHeartbeat(ConsumerHeartbeatAnswer),
     /// The result of [`GroupRequest::ConsumerDescribe`].

@@ -25,12 +25,16 @@ pub(super) fn check(request: &GroupRequest, config: &GroupsConfig) -> Result<(),
         GroupRequest::Sync(sync) => check_sync(sync),
         GroupRequest::Heartbeat(heartbeat) => check_heartbeat(heartbeat),
         GroupRequest::Leave(leave) => check_leave(leave),
-        GroupRequest::OffsetCommit(commit) => check_commit(commit),
+        GroupRequest::OffsetCommit(commit) | GroupRequest::TransactionalCommit(commit, _) => {
+            check_commit(commit)
+        }
         GroupRequest::OffsetFetch(fetch) => check_partitions(fetch.partitions.iter().flatten()),
         GroupRequest::OffsetDelete(delete) => check_partitions(delete.partitions.iter()),
         GroupRequest::DeleteGroup { .. }
         | GroupRequest::Describe { .. }
         | GroupRequest::List(_)
+        | GroupRequest::Marker(_)
+        | GroupRequest::PendingProducers
         | GroupRequest::HoldHeartbeat { .. }
         | GroupRequest::ConsumerDescribe { .. } => Ok(()),
         GroupRequest::ConsumerHeartbeat(beat) => check_consumer(beat),

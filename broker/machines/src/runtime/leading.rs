@@ -1,5 +1,6 @@
 //! Appends the leader's records, and handles the outcome of each append.
 
+use super::calls::Calls;
 use super::reads::LeaderReads;
 use super::snapshots::{Part, Snapshots};
 use super::writer::{Appended, Writer};
@@ -16,6 +17,7 @@ pub(super) struct Leadership<M: Machine> {
     pub term: Term,
     pub writer: Writer<M::Record>,
     pub reads: LeaderReads<M>,
+    pub calls: Calls,
     snapshots: Snapshots<M::Cursor>,
 }
 
@@ -31,7 +33,13 @@ impl<M: Machine> Runtime<M> {
             actions.push(Action::Report(RuntimeEvent::Rewrites { batches: rewrites.len() }));
         }
         let writer = Writer::new(self.config.append_timeout, rewrites);
-        self.leadership = Some(Leadership { term, writer, reads: LeaderReads::<M>::default(), snapshots });
+        self.leadership = Some(Leadership {
+            term,
+            writer,
+            reads: LeaderReads::<M>::default(),
+            calls: Calls::default(),
+            snapshots,
+        });
         self.reads.note_contact();
         self.with_machine(now, actions, |machine, outputs| machine.lead(now, term, outputs));
     }
@@ -90,7 +98,9 @@ impl<M: Machine> Runtime<M> {
                 | ProduceError::LeadershipLost { .. }
                 | ProduceError::TimedOut
                 | ProduceError::OutOfOrderSequence { .. }
-                | ProduceError::ProducerFenced { .. },
+                | ProduceError::ProducerFenced { .. }
+                | ProduceError::Unverified
+                | ProduceError::TransactionState,
             ) => return self.step_down(now, Abort::Unknown, actions),
         };
         let Some(leadership) = &mut self.leadership else { return };
@@ -122,7 +132,7 @@ impl<M: Machine> Runtime<M> {
             Appended::Rewritten => {}
             Appended::Snapshot => leadership.snapshots.written(),
         }
-        self.perform(outputs, actions);
+        self.perform(now, outputs, actions);
         self.serve_applied_reads(now, actions);
         self.write_next(now, actions);
     }
@@ -165,7 +175,7 @@ impl<M: Machine> Runtime<M> {
         }
         let mut outputs = Vec::new();
         self.machine.roll_back(now, abort, &mut outputs);
-        self.perform(outputs, actions);
+        self.perform(now, outputs, actions);
     }
 }
 

@@ -8,7 +8,7 @@ use raftline_proto::ids::{Offset, Term};
 use raftline_shard::types::ProduceError;
 
 /// The number of a [`LogRequest`], which the caller passes back with the reply. Each request must be answered once.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Ticket(pub u64);
 
 /// An operation on the local replica of the partition.

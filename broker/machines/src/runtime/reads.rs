@@ -230,7 +230,7 @@ impl<M: Machine> Runtime<M> {
                 reads
                     .into_iter()
                     .for_each(|(id, request)| self.machine.handle(now, id, request, &mut outputs));
-                self.perform(outputs, actions);
+                self.perform(now, outputs, actions);
             } else {
                 self.reads.lose_contact();
                 actions.extend(reads.into_iter().map(|(id, _)| refuse::<M>(id)));

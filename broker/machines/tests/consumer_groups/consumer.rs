@@ -316,7 +316,13 @@ fn offset_requests_check_the_member_and_its_epoch() {
     assert_eq!(code(&world.call(from("", -1))), 25);
     let fetch = |member_id: Option<&str>, member_epoch: i32| {
         let member_id = member_id.map(String::from);
-        GroupRequest::OffsetFetch(OffsetFetch { group: G.into(), member_id, member_epoch, partitions: None })
+        GroupRequest::OffsetFetch(OffsetFetch {
+            group: G.into(),
+            member_id,
+            member_epoch,
+            partitions: None,
+            require_stable: false,
+        })
     };
     assert_eq!(code(&world.call(fetch(Some("a"), 1))), 0);
     assert_eq!(code(&world.call(fetch(Some("a"), 2))), 113);

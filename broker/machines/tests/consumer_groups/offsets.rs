@@ -51,7 +51,8 @@ fn missing_offset_is_fetched_as_minus_one() {
     let mut world = World::without_delay();
     world.call(standalone(0, 5)).expect("committed");
     let partitions = Some(vec![at("t", 1), at("t", 0), at("u", 0)]);
-    let fetch = OffsetFetch { group: G.into(), member_id: None, member_epoch: -1, partitions };
+    let fetch =
+        OffsetFetch { group: G.into(), member_id: None, member_epoch: -1, partitions, require_stable: false };
     let Ok(GroupResponse::Offsets(fetched)) = world.call(GroupRequest::OffsetFetch(fetch)) else {
         panic!("offsets")
     };

@@ -111,6 +111,7 @@ impl Fuzz {
                     member_id: Some(member_id),
                     member_epoch: generation,
                     partitions: Some(partitions),
+                    require_stable: false,
                 };
                 GroupRequest::OffsetFetch(fetch)
             }

@@ -352,6 +352,7 @@ pub fn fetch_all() -> GroupRequest {
         member_id: None,
         member_epoch: -1,
         partitions: None,
+        require_stable: false,
     })
 }
 

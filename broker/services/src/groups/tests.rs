@@ -282,6 +282,7 @@ fn description(end: Offset) -> ReplicaDescription {
         end_offset: end,
         followers: Vec::new(),
         failure: None,
+        oldest_transaction: None,
     }
 }
 
@@ -318,6 +319,7 @@ impl Coordinator {
             member_id: None,
             member_epoch: -1,
             partitions: Some(vec![TopicPartition { topic: "t".to_owned(), partition: 0 }]),
+            require_stable: false,
         };
         match self.ask_when_ready(GroupRequest::OffsetFetch(fetch)).await {
             Ok(GroupResponse::Offsets(offsets)) => offsets[0].offset,

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use raftline_proto::batch::BatchHeader;
 use raftline_proto::ids::{GroupId, Offset};
 use raftline_proto::time::Timestamp;
+use raftline_proto::transactions::Isolation;
 use raftline_shard::types::{FetchError, OffsetQuery, ServedBy};
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
@@ -88,6 +89,7 @@ impl Inspection {
                 deadline: self.clock.monotonic(),
                 served_by: ServedBy::Leader,
                 known_term: None,
+                isolation: Isolation::ReadUncommitted,
             };
             let found = match self.partitions.peek(fetch).await {
                 Ok(found) => found.batches,

@@ -1,7 +1,7 @@
 //! The task that drives one replica's state machine: it feeds events to the [`Runtime`] and performs the resulting
 //! actions.
 
-use super::{EngineHandles, MachineKind};
+use super::{Caller, EngineHandles, MachineKind};
 use crate::limits::MACHINE_REQUESTS_AT_ONCE;
 use parking_lot::Mutex;
 use raftline_engine::threads::handle::ReplySink;
@@ -56,6 +56,10 @@ pub(crate) struct MachineDriver<M: Machine> {
     /// The channel for the shard's replies, each tagged with its [`Ticket`].
     reply_sender: mpsc::UnboundedSender<(u64, OutReply)>,
     replies: mpsc::UnboundedReceiver<(u64, OutReply)>,
+    caller: Option<Caller>,
+    /// The channel for the results of calls to other partitions.
+    call_sender: mpsc::UnboundedSender<(Ticket, bool)>,
+    call_results: mpsc::UnboundedReceiver<(Ticket, bool)>,
     pub(crate) status: Arc<Mutex<MachineStatus>>,
 }
 
@@ -70,6 +74,7 @@ impl<M: Machine> MachineDriver<M> {
         let mut actions = Vec::new();
         let runtime = Runtime::new((kind.make)(image), kind.pace, links.clock.now(), &mut actions);
         let (reply_sender, replies) = mpsc::unbounded_channel();
+        let (call_sender, call_results) = mpsc::unbounded_channel();
         Self {
             topic,
             group,
@@ -86,6 +91,9 @@ impl<M: Machine> MachineDriver<M> {
             next_request: 0,
             reply_sender,
             replies,
+            caller: kind.caller.clone(),
+            call_sender,
+            call_results,
             status: Arc::default(),
         }
     }
@@ -111,6 +119,9 @@ impl<M: Machine> MachineDriver<M> {
                 Some((ticket, reply)) = self.replies.recv() => {
                     let now = self.links.clock.now();
                     machine_log::answered(&mut self.runtime, now, (Ticket(ticket), reply), &mut self.actions);
+                }
+                Some((ticket, succeeded)) = self.call_results.recv(), if self.caller.is_some() => {
+                    self.runtime.call_returned(self.links.clock.now(), ticket, succeeded, &mut self.actions);
                 }
                 Ok(()) = self.changes.changed() => self.refresh_view(),
                 () = tokio::time::sleep(wait.unwrap_or(Duration::MAX)), if wait.is_some() => {}
@@ -145,6 +156,9 @@ impl<M: Machine> MachineDriver<M> {
             for action in std::mem::take(&mut self.actions) {
                 match action {
                     Action::Ask(ticket, question) => self.ask(ticket, question),
+                    Action::Call(ticket, call) => {
+                        self.caller.iter().for_each(|caller| caller(call, ticket, self.call_sender.clone()));
+                    }
                     // The client may have disconnected.
                     Action::Respond { request, answer } => {
                         drop(self.waiting.remove(&request).map(|sender| sender.send(answer)));

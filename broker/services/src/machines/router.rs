@@ -6,7 +6,7 @@ use crate::local_node::LocalNode;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use raftline_common::clock::Clock;
-use raftline_peer::machine_stream::{MachineStream, Unanswered};
+use raftline_peer::machine_stream::{CallKind, MachineStream, Unanswered};
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::time::Monotonic;
 use std::collections::BTreeMap;
@@ -70,7 +70,7 @@ impl MachineRouter {
         &self,
         node: NodeId,
         group: GroupId,
-        request: Bytes,
+        request: (CallKind, Bytes),
     ) -> Result<Bytes, Unanswered> {
         self.stream_to(node).await.ok_or(Unanswered::NotDelivered)?.ask(group, request).await
     }

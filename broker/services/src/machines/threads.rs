@@ -31,7 +31,7 @@ impl MachineThreads {
         let at = usize::try_from(group.0 % runtimes.len() as u64).unwrap_or_default();
         if runtimes[at].is_none() {
             let failed = |error: &io::Error| {
-                tracing::error!(%error, "failed to start a thread for consumer groups and tables, so this broker \
+                tracing::error!(%error, "failed to start a thread for coordinators and tables, so this broker \
                     cannot serve them yet: raise its limits on threads and memory");
             };
             runtimes[at] = self.start().inspect_err(failed).ok();

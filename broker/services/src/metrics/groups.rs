@@ -40,6 +40,7 @@ impl Metrics {
                 member_id: None,
                 member_epoch: -1,
                 partitions: None,
+                require_stable: false,
             };
             let answer =
                 self.sources.groups.ask_with(Freshness::Local, GroupRequest::OffsetFetch(fetch)).await;

@@ -31,7 +31,7 @@ const fn key(
 }
 
 /// All metrics, in output order.
-pub(crate) const METRICS: [MetricKey; 94] = [
+pub(crate) const METRICS: [MetricKey; 100] = [
     key("raftline_build_info", Gauge, &["version"], "Always 1. The label holds the broker's version."),
     key(
         "raftline_brokers",
@@ -498,6 +498,34 @@ pub(crate) const METRICS: [MetricKey; 94] = [
         Gauge,
         &["table"],
         "Watches that wait for a change at this broker's replica of the table.",
+    ),
+    key(
+        "raftline_transactions",
+        Counter,
+        &["outcome"],
+        "Transactions that this broker's coordinators decided: commit, abort, or forced_abort (by a timeout, an \
+         operator or a new producer instance).",
+    ),
+    key(
+        "raftline_transactions_open",
+        Gauge,
+        &[],
+        "Transactions that this broker coordinates and that are not complete.",
+    ),
+    key("raftline_transactional_ids", Gauge, &[], "Transactional ids that this broker coordinates."),
+    key("raftline_transaction_timeout_max_seconds", Gauge, &[], "The value of --transaction-timeout-max-ms."),
+    key(
+        "raftline_oldest_transaction_age_seconds",
+        Gauge,
+        &[],
+        "Longest time for which an open transaction has held back the last stable offset of a partition that this \
+         broker leads. A restart resets it.",
+    ),
+    key(
+        "raftline_topic_oldest_transaction_age_seconds",
+        Gauge,
+        &["topic"],
+        "The same age by topic. Only topics with an open transaction get series.",
     ),
 ];
 

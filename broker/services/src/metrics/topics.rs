@@ -95,6 +95,8 @@ impl Metrics {
             .iter()
             .map(|topic| (&*topic.name, topic.partitions.iter().filter_map(|it| logs.get(&it.group)).sum()));
         self.report_largest(found, "raftline_topic_size_bytes", sizes.collect());
+        let since = shards.iter().flat_map(|it| it.oldest_transactions.iter().copied()).collect();
+        self.report_oldest_transactions(found, &image, &since);
         for peer in image.brokers.keys().filter(|node| **node != self.identity.node()) {
             found.by(
                 "raftline_peer_in_flight_bytes",

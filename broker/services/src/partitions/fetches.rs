@@ -8,6 +8,7 @@ use raftline_executor::payload::{FetchedBatches, OutReply};
 use raftline_proto::batch::BatchHeader;
 use raftline_proto::ids::{GroupId, NodeId, Offset, Term};
 use raftline_proto::time::Monotonic;
+use raftline_proto::transactions::Isolation;
 use raftline_shard::types::{FetchError, RequestId, ServedBy};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,6 +21,7 @@ pub struct PartitionFetch {
     pub from: Offset,
     pub bytes_max: u64,
     pub route: ReadRoute,
+    pub isolation: Isolation,
     /// The leader epoch that the client sent.
     pub known_term: Option<Term>,
     /// The result so far, or `None` before the first reply.
@@ -66,18 +68,27 @@ impl PartitionFetch {
             let Ok(more) = &mut more else { return };
             // Compaction may have rewritten the batches in between, so the new ones could overlap.
             let follows = |first: &Bytes| BatchHeader::decode(first).is_ok_and(|it| it.base_offset >= up_to);
-            if more.batches.first().is_some_and(follows) && before.bytes() + more.bytes() <= self.bytes_max {
+            // It may also have removed the marker of an aborted transaction that the first read has returned.
+            if more.batches.first().is_some_and(follows)
+                && before.aborted.is_empty()
+                && before.bytes() + more.bytes() <= self.bytes_max
+            {
                 before.batches.append(&mut more.batches);
+                before.aborted.append(&mut more.aborted);
             }
-            more.batches = std::mem::take(&mut before.batches);
+            (more.batches, more.aborted) =
+                (std::mem::take(&mut before.batches), std::mem::take(&mut before.aborted));
         }
         self.found = Some(more);
     }
 
     /// Returns whether waiting cannot add more records to this partition's result. That is so if the size limit is
-    /// reached, or if a read stopped early because the next batch is too large or memory is short.
+    /// reached, or if a read stopped early because the next batch is too large or memory is short. A read with
+    /// aborted transactions is not extended either.
     fn is_full(&self) -> bool {
-        let is_more = |found: &FetchedBatches| self.found_up_to() < Some(found.high_watermark);
+        let is_more = |found: &FetchedBatches| {
+            self.found_up_to() < Some(found.readable_end(self.isolation)) || !found.aborted.is_empty()
+        };
         self.bytes() >= self.bytes_max || self.found.iter().flatten().any(is_more)
     }
 
@@ -208,8 +219,16 @@ impl<'a> OutstandingFetches<'a> {
             ReadRoute::Follower(_) => (ServedBy::Leader, 1),
         };
         let (group, from) = (read.group, read.found_up_to().unwrap_or(read.from));
-        let fetch =
-            Fetch { group, from, bytes_min, bytes_max, deadline, served_by, known_term: read.known_term };
+        let fetch = Fetch {
+            group,
+            from,
+            bytes_min,
+            bytes_max,
+            deadline,
+            served_by,
+            isolation: read.isolation,
+            known_term: read.known_term,
+        };
         match self.partitions.begin_fetch(fetch, sink) {
             Ok(request) => {
                 self.pending.insert(tag, (group, request));

@@ -2,7 +2,7 @@
 //! (docs/decisions/0006). Clients may only read them, because a state machine would trust a client's record as its own,
 //! or fail to parse it. Their partition counts are fixed, because the count determines which partition stores each key.
 
-use crate::limits::GROUP_PARTITIONS;
+use crate::limits::{GROUP_PARTITIONS, TRANSACTION_PARTITIONS};
 use crate::topic_configs::table::{CLEANUP_POLICY, MAX_MESSAGE_BYTES};
 use crate::topic_configs::tables::is_table;
 use crate::types::{ConfigFault, ControllerError};
@@ -42,6 +42,17 @@ pub const GROUPS: InternalTopic = InternalTopic {
     creation_error: "the brokers create it automatically when a client first uses a consumer group",
 };
 
+/// The compacted topic that stores the state of each transactional id.
+pub const TRANSACTIONS: InternalTopic = InternalTopic {
+    name: "__transaction_state",
+    partitions: TRANSACTION_PARTITIONS,
+    cleanup_policy: "compact",
+    suggested: &[],
+    contents: "the state of transactions",
+    deletion_error: "it stores the state of all transactions and cannot be deleted",
+    creation_error: "the brokers create it automatically when a client first uses a transactional id",
+};
+
 /// The audit log of changes and denied requests. Records are kept for 90 days by default.
 pub const AUDIT: InternalTopic = InternalTopic {
     name: "__audit",
@@ -55,7 +66,7 @@ pub const AUDIT: InternalTopic = InternalTopic {
 };
 
 /// The list of all internal topics.
-pub const INTERNAL_TOPICS: [&InternalTopic; 2] = [&GROUPS, &AUDIT];
+pub const INTERNAL_TOPICS: [&InternalTopic; 3] = [&GROUPS, &TRANSACTIONS, &AUDIT];
 
 impl InternalTopic {
     /// Looks up an internal topic by name.
@@ -82,6 +93,13 @@ impl InternalTopic {
             .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
             .chain(self.configs())
             .collect()
+    }
+
+    /// Returns whether `configs` include the required ones. If not, a client created a topic with this name before the
+    /// name was reserved.
+    #[must_use]
+    pub fn has_configs(&self, configs: &BTreeMap<String, String>) -> bool {
+        self.first_difference(configs).is_none()
     }
 
     /// Returns the name and required value of the first required config that `configs` violates.
@@ -130,9 +148,11 @@ pub fn check_altered(name: &str, configs: &BTreeMap<String, String>) -> Result<(
 /// Checks that a topic may be deleted.
 ///
 /// # Errors
-/// Fails if the topic is internal.
-pub fn check_deleted(name: &str) -> Result<(), ControllerError> {
-    InternalTopic::named(name).map_or(Ok(()), |topic| Err(topic.refusal(topic.deletion_error)))
+/// Fails if the topic is internal, unless it is an ordinary topic that blocks the name of [`TRANSACTIONS`].
+pub fn check_deleted(name: &str, configs: &BTreeMap<String, String>) -> Result<(), ControllerError> {
+    let internal =
+        InternalTopic::named(name).filter(|it| it.name != TRANSACTIONS.name || it.has_configs(configs));
+    internal.map_or(Ok(()), |topic| Err(topic.refusal(topic.deletion_error)))
 }
 
 /// Checks that partitions may be added to a topic.

@@ -47,7 +47,7 @@ pub fn plan(situation: Situation<'_>, command: &ControllerCommand) -> Plan {
             if id.is_some_and(|id| id != topic.id) {
                 return Err(ControllerError::UnknownTopic { name: name.clone() });
             }
-            internal_topics::check_deleted(name)?;
+            internal_topics::check_deleted(name, &topic.configs)?;
             Ok((vec![MetadataRecord::TopicDeleted { id: topic.id }], ControllerReply::Done))
         }
         ControllerCommand::AlterTopic { name, configs } => alter_topic(image, name, configs),

@@ -225,6 +225,7 @@ mod tests {
     use raftline_proto::entry::EntryHeader;
     use raftline_proto::ids::{GroupId, Term};
     use raftline_proto::time::Timestamp;
+    use raftline_proto::transactions::BatchRole;
 
     fn data(term: u64, index: u64, base_offset: u64, record_count: u32) -> EntryInfo {
         let batch = BatchInfo {
@@ -233,6 +234,7 @@ mod tests {
             base_timestamp: Timestamp(0),
             max_timestamp: Timestamp(0),
             producer: None,
+            role: BatchRole::Plain,
         };
         let id = EntryId::new(Term(term), Index(index));
         EntryInfo::new(GroupId(1), id, Offset(base_offset), EntryBody::Data(batch))

@@ -55,11 +55,10 @@ struct CompactionOrder {
 enum JobState {
     #[default]
     Idle,
-    Running,
+    /// A job is compacting the records below this offset.
+    Running { end_offset: Offset },
     /// The last job failed, and will be retried at `again`.
-    Waiting {
-        again: Monotonic,
-    },
+    Waiting { again: Monotonic },
 }
 
 impl Compaction {
@@ -79,7 +78,7 @@ impl Compaction {
     fn next_job(&mut self, now: Monotonic, durable: Index) -> Option<CompactionRule> {
         let rule = self.outstanding().filter(|rule| rule.through <= durable)?;
         match self.work {
-            JobState::Running => None,
+            JobState::Running { .. } => None,
             JobState::Waiting { again } if again > now => None,
             JobState::Waiting { .. } | JobState::Idle => Some(rule),
         }
@@ -108,7 +107,7 @@ impl Compaction {
             JobState::Waiting { again } => {
                 self.outstanding().filter(|rule| rule.through <= durable).map(|_| again)
             }
-            JobState::Idle | JobState::Running => None,
+            JobState::Idle | JobState::Running { .. } => None,
         }
     }
 
@@ -174,15 +173,19 @@ impl Partition {
             return;
         }
         if let Some(rule) = compaction.next_job(context.now().monotonic, durable) {
-            compaction.work = JobState::Running;
-            let group = context.id();
-            context.effect(Effect::Compact { group, rule });
+            let end_offset = compaction.ordered.unwrap_or_default().end_offset;
+            compaction.work = JobState::Running { end_offset };
+            let (group, aborted) = (context.id(), self.transactions.aborted_below(end_offset));
+            context.effect(Effect::Compact { group, rule, aborted });
         }
     }
 
     /// Records a completed compaction job.
     pub fn compacted(&mut self, rule: CompactionRule) {
         let compaction = &mut self.compaction;
+        if let JobState::Running { end_offset } = compaction.work {
+            self.transactions.forget_aborted_below(end_offset);
+        }
         (compaction.work, compaction.waited, compaction.done) = (JobState::Idle, None, Some(rule));
     }
 
@@ -228,7 +231,12 @@ impl Partition {
             self.compaction.again = Some(soon);
             return;
         }
-        let here = Mark { index: tail.applied(), end_offset: tail.high_watermark(), at: now.monotonic };
+        // Compaction stays below the last stable offset, because an open transaction's records may still be aborted.
+        let (index, end_offset) = match self.transactions.oldest_open() {
+            Some(open) => (open.start.index.previous().unwrap_or_default(), open.start.offset),
+            None => (tail.applied(), tail.high_watermark()),
+        };
+        let here = Mark { index, end_offset, at: now.monotonic };
         // Keep tombstones during a reassignment: a replica that left may be added back with its old log.
         let held = if context.group().is_moving() { Index::ZERO } else { status.held_by_all() };
         let Some((through, command)) = next_compaction(self, facts, (here, held), tail.start_offset(), now)

@@ -1,4 +1,5 @@
-//! Handles fetches: serves the records below the high watermark, or waits for the next commit or the deadline.
+//! Handles fetches: serves the records below the high watermark or the last stable offset, or waits for the next
+//! commit or the deadline.
 //!
 //! The shard decides which range is readable, but only the executor knows its size in bytes. A read that finds too few
 //! bytes returns as [`Event::ReadShort`](crate::types::Event::ReadShort), and waits here for the rest.
@@ -10,10 +11,11 @@ use crate::group::status::RaftStatus;
 use crate::group::tail::Tail;
 use crate::limits::{FETCH_BYTES_MAX, PARKED_FETCHES_MAX};
 use crate::types::{Effect, EmptyFetch, FetchError, FetchRequest, LogRead, Reply, RequestId, ServedBy};
+use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-use raftline_proto::ids::Offset;
 use raftline_proto::time::Monotonic;
+use raftline_proto::transactions::Isolation;
 
 /// The fetches that wait for records of one partition.
 ///
@@ -124,7 +126,7 @@ impl Partition {
         let policy = WaitPolicy::now(context)(want.deadline);
         match context.read_access() {
             Ok((status, tail, effects)) => {
-                let grown = tail.high_watermark() > up_to;
+                let grown = self.readable_end(want.isolation, tail) > up_to;
                 if !may_serve(&want, &status, tail)
                     || grown
                     || policy == WaitPolicy::Answer
@@ -167,11 +169,26 @@ impl Partition {
             bytes_min: want.bytes_min.min(want.bytes_max).min(FETCH_BYTES_MAX),
             ..want
         };
-        if want.from < high_watermark {
-            let force = policy == WaitPolicy::Answer || want.bytes_min <= 1;
-            effects.push(read(want, high_watermark, force, start_offset));
+        let (last_stable_offset, end) =
+            (self.last_stable_offset(tail), self.readable_end(want.isolation, tail));
+        if want.from < end {
+            let (up_to, aborted) = match want.isolation {
+                Isolation::ReadUncommitted => (end, Box::default()),
+                Isolation::ReadCommitted => self.transactions.bound_read(want.from, end),
+            };
+            let force = policy == WaitPolicy::Answer || want.bytes_min <= 1 || up_to < end;
+            let read = LogRead {
+                fetch: want,
+                up_to,
+                force,
+                start_offset,
+                high_watermark,
+                last_stable_offset,
+                aborted,
+            };
+            effects.push(Effect::Read(read));
         } else if policy == WaitPolicy::Answer || want.bytes_min == 0 {
-            effects.push(reply(Ok(EmptyFetch { start_offset, high_watermark })));
+            effects.push(reply(Ok(EmptyFetch { start_offset, high_watermark, last_stable_offset })));
         } else {
             self.park_fetch(want, want.bytes_min, effects);
         }
@@ -183,7 +200,10 @@ impl Partition {
             effects.push(Effect::Reply { request: want.request, reply });
             return;
         }
-        self.fetches.park(want, self.committed_bytes.saturating_add(bytes_missing));
+        // One small marker can make any number of bytes readable.
+        let is_held_back = want.isolation == Isolation::ReadCommitted && self.transactions.open_count() > 0;
+        self.fetches
+            .park(want, self.committed_bytes.saturating_add(if is_held_back { 1 } else { bytes_missing }));
     }
 
     /// Serves the waiting fetches for which enough bytes have been committed.
@@ -247,10 +267,6 @@ fn may_serve(want: &FetchRequest, status: &RaftStatus<'_>, tail: &Tail) -> bool 
         return want.served_by == ServedBy::Leader || status.knows_commit();
     }
     want.served_by == ServedBy::AnyReplica && status.leader().is_some() && is_within
-}
-
-fn read<P>(want: FetchRequest, up_to: Offset, force: bool, start_offset: Offset) -> Effect<P> {
-    Effect::Read(LogRead { fetch: want, up_to, force, start_offset })
 }
 
 pub(crate) fn refuse_fetch<P>(request: RequestId, why: FetchError) -> Effect<P> {

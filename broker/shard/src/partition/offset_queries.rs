@@ -192,19 +192,21 @@ impl Partition {
             match question {
                 LeaderQuery::Fetch(want) => self.serve(want, policy(want.deadline), &status, tail, effects),
                 LeaderQuery::Offset(request, query) => {
-                    effects.push(offset(group, request, query, status.term(), tail));
+                    effects.push(self.find_offset((group, request), query, status.term(), tail));
                 }
             }
         }
     }
-}
 
-/// Answers an offset query from this replica's local state, without confirming leadership.
-pub(crate) fn peek_offset<P>(request: RequestId, query: OffsetQuery, context: &mut Context<'_, '_, P>) {
-    let group = context.id();
-    match context.read_access() {
-        Ok((status, tail, effects)) => effects.push(offset(group, request, query, status.term(), tail)),
-        Err(why) => context.effect(LeaderQuery::Offset(request, query).refuse(why)),
+    /// Answers an offset query from this replica's local state, without confirming leadership.
+    pub fn peek_offset<P>(&self, request: RequestId, query: OffsetQuery, context: &mut Context<'_, '_, P>) {
+        let group = context.id();
+        match context.read_access() {
+            Ok((status, tail, effects)) => {
+                effects.push(self.find_offset((group, request), query, status.term(), tail));
+            }
+            Err(why) => context.effect(LeaderQuery::Offset(request, query).refuse(why)),
+        }
     }
 }
 
@@ -214,30 +216,37 @@ fn is_commit_applied(status: &RaftStatus<'_>, tail: &Tail) -> bool {
     status.knows_commit() && tail.applied() >= status.commit
 }
 
-/// Returns the effect that answers an offset query: a reply, or a search of the log.
-fn offset<P>(group: GroupId, request: RequestId, query: OffsetQuery, term: Term, tail: &Tail) -> Effect<P> {
-    let reply = |offset| Effect::Reply { request, reply: Reply::Offset(Ok(offset)) };
-    let find = |by| {
-        let (from, up_to) = (tail.start_offset(), tail.high_watermark());
-        Effect::FindOffset { request, group, by, from, up_to }
-    };
-    match query {
-        OffsetQuery::Earliest => reply(tail.start_offset()),
-        OffsetQuery::LatestIn(asked) if asked != term => {
-            LeaderQuery::Offset(request, query).refuse(FetchError::NotLeader { leader: None, term })
-        }
-        OffsetQuery::Latest | OffsetQuery::LatestIn(_) => reply(tail.high_watermark()),
-        OffsetQuery::AtOrAfter(timestamp) => find(FindBy::AtOrAfter(timestamp)),
-        OffsetQuery::EndOfTerm(asked) if asked > term => {
-            let why = FetchError::UnknownTerm { asked, term };
-            Effect::Reply { request, reply: Reply::Offset(Err(why)) }
-        }
-        OffsetQuery::EndOfTerm(asked) => find(FindBy::EndOfTerm(asked)),
-        OffsetQuery::MaxTimestamp => find(FindBy::MaxTimestamp),
-    }
-}
-
 impl Partition {
+    /// Returns the effect that answers an offset query: a reply, or a search of the log.
+    fn find_offset<P>(
+        &self,
+        (group, request): (GroupId, RequestId),
+        query: OffsetQuery,
+        term: Term,
+        tail: &Tail,
+    ) -> Effect<P> {
+        let reply = |offset| Effect::Reply { request, reply: Reply::Offset(Ok(offset)) };
+        let find = |by| {
+            let (from, up_to) = (tail.start_offset(), tail.high_watermark());
+            Effect::FindOffset { request, group, by, from, up_to }
+        };
+        match query {
+            OffsetQuery::Earliest => reply(tail.start_offset()),
+            OffsetQuery::LastStable => reply(self.last_stable_offset(tail)),
+            OffsetQuery::LatestIn(asked) if asked != term => {
+                LeaderQuery::Offset(request, query).refuse(FetchError::NotLeader { leader: None, term })
+            }
+            OffsetQuery::Latest | OffsetQuery::LatestIn(_) => reply(tail.high_watermark()),
+            OffsetQuery::AtOrAfter(timestamp) => find(FindBy::AtOrAfter(timestamp)),
+            OffsetQuery::EndOfTerm(asked) if asked > term => {
+                let why = FetchError::UnknownTerm { asked, term };
+                Effect::Reply { request, reply: Reply::Offset(Err(why)) }
+            }
+            OffsetQuery::EndOfTerm(asked) => find(FindBy::EndOfTerm(asked)),
+            OffsetQuery::MaxTimestamp => find(FindBy::MaxTimestamp),
+        }
+    }
+
     /// Forgets which request to confirm this leadership a majority last acknowledged, because those requests are
     /// numbered anew in each term.
     pub fn forget_rounds(&mut self) {

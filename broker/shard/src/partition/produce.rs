@@ -5,7 +5,7 @@
 //! request fails with "leadership lost", even if its entry commits later.
 
 use super::Partition;
-use super::producers::{Batch, Verdict};
+use super::producers::Verdict;
 use crate::group::WriteAdmission;
 use crate::group::context::Context;
 use crate::group::parked_requests::Parked;
@@ -15,7 +15,9 @@ use crate::types::{DiskSpace, Durability, Effect, ProduceError, ProduceRequest, 
 use alloc::vec::Vec;
 use raftline_proto::entry::{BatchInfo, EntryBody};
 use raftline_proto::ids::{EntryId, Index, NodeId, Offset, Term};
+use raftline_proto::producers::RememberedBatch;
 use raftline_proto::time::{Monotonic, Timestamp};
+use raftline_proto::transactions::BatchRole;
 use raftline_raft::types::{AckWanted, ProposeError};
 
 /// The details that a waiting produce request will return in its acknowledgement.
@@ -33,16 +35,17 @@ pub(crate) enum Admission {
     /// The batch should be proposed.
     Append,
     /// The batch is a retry of this earlier batch, and is acknowledged once the earlier one is.
-    Known(Batch),
+    Known { entry: EntryId, base_offset: Offset, max_timestamp: Timestamp },
     /// The batch is rejected with this error.
     Refused(ProduceError),
 }
 
 impl WriteAdmission {
     /// Adjusts the conditions for accepting a write to the request's sender. State machines such as the group
-    /// coordinator, whose requests set `in_term`, may still write when free disk space is too low for producers.
+    /// coordinator, whose requests set `in_term`, may still write when free disk space is too low for producers. So
+    /// may transaction markers, because readers wait for them.
     fn of(mut self, request: &ProduceRequest) -> Self {
-        if request.in_term.is_some() {
+        if request.in_term.is_some() || is_marker(&request.batch) {
             self.disk = self.disk.for_group_coordinators();
         }
         self
@@ -57,10 +60,9 @@ impl Partition {
                 context.effect(refuse(request.request, why));
                 return;
             }
-            Admission::Known(batch) => {
-                let (base_offset, max_timestamp) = (batch.base_offset, batch.max_timestamp);
+            Admission::Known { entry, base_offset, max_timestamp } => {
                 let start_offset = context.tail().start_offset();
-                (batch.entry, Receipt { base_offset, start_offset, max_timestamp, duplicate: true })
+                (entry, Receipt { base_offset, start_offset, max_timestamp, duplicate: true })
             }
             Admission::Append => {
                 let (base_offset, max_timestamp) = (context.tail().end_offset(), request.batch.max_timestamp);
@@ -89,7 +91,7 @@ impl Partition {
         match context.status() {
             Some(status) if status.leads() && request.in_term.is_none_or(|term| term == status.term()) => {
                 let admission = context.admission().of(request);
-                self.judge(&request.batch, admission, context.tail().pending().len())
+                self.judge(request, (status.term(), admission), context.tail().pending().len())
             }
             Some(status) => Admission::Refused(status.not_leader_produce()),
             None => Admission::Refused(ProduceError::NotLeader { leader: None, term: Term::ZERO }),
@@ -97,21 +99,19 @@ impl Partition {
     }
 
     /// Decides on the leader whether a batch is new, a duplicate, or rejected.
-    fn judge(&self, batch: &BatchInfo, admission: WriteAdmission, pending_entries: usize) -> Admission {
-        match self.producers.check_sequence(batch) {
-            Verdict::Append => {}
-            Verdict::Known(known) => {
-                return match self.parked_produces() < PARKED_PRODUCES_MAX {
-                    true => Admission::Known(known),
-                    false => Admission::Refused(ProduceError::Busy),
-                };
+    fn judge(
+        &self,
+        request: &ProduceRequest,
+        (term, admission): (Term, WriteAdmission),
+        pending_entries: usize,
+    ) -> Admission {
+        let batch = &request.batch;
+        match self.judge_producer(request, term) {
+            Admission::Append => {}
+            Admission::Known { .. } if self.parked_produces() >= PARKED_PRODUCES_MAX => {
+                return Admission::Refused(ProduceError::Busy);
             }
-            Verdict::OutOfOrder { expected, found } => {
-                return Admission::Refused(ProduceError::OutOfOrderSequence { expected, found });
-            }
-            Verdict::Fenced { current, found } => {
-                return Admission::Refused(ProduceError::ProducerFenced { current, found });
-            }
+            decided @ (Admission::Known { .. } | Admission::Refused(_)) => return decided,
         }
         if let Err(why) = self.check_writable(batch, admission) {
             return Admission::Refused(why);
@@ -122,12 +122,32 @@ impl Partition {
         Admission::Append
     }
 
+    /// Checks a batch against the state of its producer.
+    fn judge_producer(&self, request: &ProduceRequest, term: Term) -> Admission {
+        let (batch, precondition) = (&request.batch, request.precondition);
+        let Some(stamp) = batch.producer else { return Admission::Append };
+        if let BatchRole::Marker(marker) = batch.role {
+            return self.judge_marker(stamp, marker, precondition);
+        }
+        let checked = match self.producers.check_sequence(batch) {
+            Verdict::Append => self.check_batch_role((stamp, batch.role), precondition, term),
+            Verdict::Known(RememberedBatch { entry, base_offset, max_timestamp, .. }) => {
+                return Admission::Known { entry, base_offset, max_timestamp };
+            }
+            Verdict::OutOfOrder { expected, found } => {
+                Err(ProduceError::OutOfOrderSequence { expected, found })
+            }
+            Verdict::Fenced { current, found } => Err(ProduceError::ProducerFenced { current, found }),
+        };
+        checked.map_or_else(Admission::Refused, |()| Admission::Append)
+    }
+
     /// Checks the conditions that do not depend on the producer or the load: shutdown, batch size and disk space.
     fn check_writable(&self, batch: &BatchInfo, admission: WriteAdmission) -> Result<(), ProduceError> {
         if admission.draining {
             return Err(ProduceError::Stopping);
         }
-        if batch.batch_bytes > self.settings.message_bytes_max {
+        if batch.batch_bytes > self.settings.message_bytes_max && !is_marker(batch) {
             let bytes_max = self.settings.message_bytes_max;
             return Err(ProduceError::TooLarge { batch_bytes: batch.batch_bytes, bytes_max });
         }
@@ -151,7 +171,9 @@ impl Partition {
         status: &RaftStatus<'_>,
         effects: &mut Vec<Effect<P>>,
     ) {
-        let ProduceRequest { request, durability, deadline, .. } = *request;
+        let ProduceRequest { request, durability, deadline, batch, .. } = *request;
+        // A committed transaction must not lose one of its batches.
+        let durability = if batch.role == BatchRole::Plain { durability } else { Durability::Quorum };
         let reached = match durability {
             Durability::Quorum => entry.index <= status.commit,
             Durability::Memory => entry.index <= status.commit.max(self.received),
@@ -226,6 +248,10 @@ impl Partition {
             }
         }
     }
+}
+
+const fn is_marker(batch: &BatchInfo) -> bool {
+    matches!(batch.role, BatchRole::Marker(_))
 }
 
 /// Converts a failed proposal in `term` to a produce error.

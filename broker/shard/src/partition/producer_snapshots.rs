@@ -77,6 +77,7 @@ impl Partition {
         context: &mut Context<'_, '_, P>,
     ) {
         self.producers.producer_snapshot_committed(place, producers);
+        self.transactions.restore(producers, context.now().monotonic);
         if self.retention.held == PendingTrim::ForSnapshot {
             self.resume_retention(context);
         }
@@ -130,5 +131,5 @@ impl Partition {
 
 /// Returns whether a snapshot of the idempotent producers' state, stored at `index`, refers only to earlier entries.
 pub(crate) fn refers_only_to_earlier_entries(producers: &Arc<[ProducerState]>, index: Index) -> bool {
-    producers.iter().all(|producer| producer.batches.last().is_some_and(|last| last.entry.index < index))
+    producers.iter().all(|producer| producer.last_write().0.index < index)
 }

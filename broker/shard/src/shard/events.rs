@@ -4,7 +4,6 @@ use super::Shard;
 use crate::controller::Controller;
 use crate::group::context::Context;
 use crate::partition::fetch::refuse_fetch;
-use crate::partition::offset_queries::peek_offset;
 use crate::partition::produce::refuse;
 use crate::partition::{Partition, delete_records};
 use crate::types::{
@@ -45,10 +44,26 @@ impl Shard {
                     effects.push(Effect::Reply { request, reply });
                 }
             }
+            Event::CheckTransaction { request, group, producer } => {
+                if !self.with_partition(now, group, effects, |partition, context| {
+                    partition.check_transaction(request, producer, context);
+                }) {
+                    let reply = Reply::TransactionChecked(Err(ProduceError::UnknownGroup));
+                    effects.push(Effect::Reply { request, reply });
+                }
+            }
+            Event::DescribeProducers { request, group } => {
+                if !self.with_partition(now, group, effects, |partition, context| {
+                    partition.describe_producers(request, context);
+                }) {
+                    let reply = Reply::Producers(Err(FetchError::UnknownGroup));
+                    effects.push(Effect::Reply { request, reply });
+                }
+            }
             Event::PeekOffset { request, group, query } => {
-                if !self
-                    .with_partition(now, group, effects, |_, context| peek_offset(request, query, context))
-                {
+                if !self.with_partition(now, group, effects, |partition, context| {
+                    partition.peek_offset(request, query, context);
+                }) {
                     effects
                         .push(Effect::Reply { request, reply: Reply::Offset(Err(FetchError::UnknownGroup)) });
                 }

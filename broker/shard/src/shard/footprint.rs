@@ -2,7 +2,9 @@
 
 use crate::Shard;
 use alloc::collections::BTreeMap;
-use raftline_proto::ids::NodeId;
+use alloc::vec::Vec;
+use raftline_proto::ids::{GroupId, NodeId};
+use raftline_proto::time::Monotonic;
 
 /// The sizes of a shard's transient collections.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -26,6 +28,14 @@ impl Shard {
             }
         }
         bytes
+    }
+
+    /// Returns, for each partition that this shard leads, since when its oldest open transaction has been open.
+    #[must_use]
+    pub fn oldest_transactions(&self) -> Vec<(GroupId, Monotonic)> {
+        let led =
+            self.groups.iter().filter(|(_, replica)| replica.group.status().is_some_and(|it| it.leads()));
+        led.filter_map(|(group, replica)| Some((*group, replica.kind.oldest_transaction()?.since))).collect()
     }
 
     /// Returns the current sizes of the transient collections. Scans every group.

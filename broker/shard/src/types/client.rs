@@ -1,6 +1,8 @@
 //! Client requests to a partition, and their replies and errors.
 
-use super::{Assurance, ControllerError, ControllerReply};
+use super::{
+    Assurance, ControllerError, ControllerReply, OpenTransaction, Precondition, ProducerDescription,
+};
 #[cfg(doc)]
 use super::{Effect, Event};
 use alloc::boxed::Box;
@@ -12,6 +14,7 @@ use raftline_proto::ids::{
     EntryId, GroupId, Index, Membership, NodeId, Offset, PartitionIndex, Term, TopicId,
 };
 use raftline_proto::time::{Monotonic, Timestamp};
+use raftline_proto::transactions::{AbortedRange, Isolation};
 use raftline_raft::types::Role;
 
 /// The id of a client's request, which its [`Effect::Reply`] repeats. The shard's caller allocates ids, and never
@@ -45,6 +48,8 @@ pub struct ProduceRequest {
     pub in_term: Option<Term>,
     /// The summary of the batch's header.
     pub batch: BatchInfo,
+    pub precondition: Precondition,
+    /// Ignored for transactional batches and markers, which always wait for [`Durability::Quorum`].
     pub durability: Durability,
     /// When to stop waiting and reply [`ProduceError::TimedOut`], which leaves the outcome unknown.
     pub deadline: Monotonic,
@@ -84,6 +89,7 @@ pub struct FetchRequest {
     /// When to reply with the available records, even if there are none.
     pub deadline: Monotonic,
     pub served_by: ServedBy,
+    pub isolation: Isolation,
     /// The leader epoch that the client knows. The fetch fails as soon as the replica is in a later term, even if the
     /// fetch is already waiting. Otherwise the client would receive records of a newer epoch, and wrongly conclude that
     /// the log was truncated.
@@ -100,14 +106,18 @@ pub enum ServedBy {
 }
 
 /// An instruction to the executor to read a fetch's records from the log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogRead {
     pub fetch: FetchRequest,
-    /// The high watermark: nothing at or above it may be served.
+    /// The end of the read: nothing at or above it may be served.
     pub up_to: Offset,
     /// Whether to answer the fetch even if fewer than its `bytes_min` are available.
     pub force: bool,
     pub start_offset: Offset,
+    pub high_watermark: Offset,
+    pub last_stable_offset: Offset,
+    /// The aborted transactions that overlap the read, if the fetch is `read_committed`.
+    pub aborted: Box<[AbortedRange]>,
 }
 
 /// The offset below which a DeleteRecords request deletes records.
@@ -126,6 +136,8 @@ pub enum OffsetQuery {
     Earliest,
     /// The high watermark: the offset the next committed record will have.
     Latest,
+    /// The last stable offset: the first offset of the oldest open transaction, or else the high watermark.
+    LastStable,
     /// The high watermark, but only if the replica still leads in this term. A successful answer proves that no other
     /// replica has led since the term began.
     LatestIn(Term),
@@ -168,6 +180,11 @@ pub enum Reply {
     RecordsDeleted(Result<Offset, DeleteError>),
     /// The reply to [`Event::Describe`].
     Described(Option<Box<ReplicaDescription>>),
+    /// The reply to [`Event::CheckTransaction`]: `None` if the transaction is open in the partition, and otherwise the
+    /// position for [`Precondition::Verified`].
+    TransactionChecked(Result<Option<EntryId>, ProduceError>),
+    /// The reply to [`Event::DescribeProducers`].
+    Producers(Result<Vec<ProducerDescription>, FetchError>),
     /// The reply to [`Event::ReadSnapshot`] if the log has no complete snapshot with that part.
     NoSnapshot,
     /// The reply to [`Event::Transfer`], with the number of transfers that started.
@@ -236,6 +253,11 @@ pub enum ProduceError {
         current: u16,
         found: u16,
     },
+    /// The batch would open a transaction, but lacks a verification that is still valid. It was not appended, and can
+    /// be verified again.
+    Unverified,
+    /// A plain batch came from a producer with an open transaction, or an operator's marker found no open transaction.
+    TransactionState,
     /// The broker is shutting down. The batch was not appended.
     Stopping,
 }
@@ -246,6 +268,7 @@ pub struct EmptyFetch {
     /// The log start offset.
     pub start_offset: Offset,
     pub high_watermark: Offset,
+    pub last_stable_offset: Offset,
 }
 
 /// Why a fetch or an offset query failed.
@@ -344,10 +367,20 @@ pub struct ReplicaDescription {
     pub high_watermark: Offset,
     /// The offset after the last appended record.
     pub end_offset: Offset,
+    /// The open transaction that determines the last stable offset, if there is one.
+    pub oldest_transaction: Option<OpenTransaction>,
     /// The leader's view of its followers. Empty on other replicas.
     pub followers: Vec<FollowerDescription>,
     /// The reason why the replica was taken offline, if it was.
     pub failure: Option<String>,
+}
+
+impl ReplicaDescription {
+    /// Returns the offset below which every transaction has ended.
+    #[must_use]
+    pub fn last_stable_offset(&self) -> Offset {
+        self.oldest_transaction.map_or(self.high_watermark, |open| open.start.offset.max(self.start_offset))
+    }
 }
 
 /// A leader's view of one follower.

@@ -16,6 +16,7 @@ use raftline_proto::ids::{
     GroupId, HardState, Index, Membership, NodeId, Offset, PartitionIndex, Term, TopicId,
 };
 use raftline_proto::time::Timestamp;
+use raftline_proto::transactions::AbortedRange;
 use raftline_raft::types::{LogStart, Message, Role, Urgency};
 
 /// An action for the executor. Effects must be performed in order.
@@ -172,6 +173,8 @@ pub enum Effect<P> {
         group: GroupId,
         /// The rule that determines which records are kept.
         rule: CompactionRule,
+        /// The aborted transactions that have records in the compacted range.
+        aborted: Box<[AbortedRange]>,
     },
     /// Publish a new metadata image to the broker and its other shards. Only shard 0 emits this.
     PublishImage(Arc<MetadataImage>),

@@ -14,6 +14,7 @@ use alloc::vec::Vec;
 use raftline_proto::entry::EntryInfo;
 use raftline_proto::ids::{EntryId, EntryRange, GroupId, HardState, Index, NodeId, Offset, SealedSegment};
 use raftline_proto::time::Monotonic;
+use raftline_proto::transactions::Producer;
 use raftline_raft::types::{LogStart, Message, Replicated};
 
 /// An input to a shard: a request, a peer's message, or the result of an effect.
@@ -39,6 +40,10 @@ pub enum Event<P> {
     },
     /// An offset query that is answered from this replica's local state, even on a follower.
     PeekOffset { request: RequestId, group: GroupId, query: OffsetQuery },
+    /// A query whether a producer's next transactional batch needs the coordinator's verification.
+    CheckTransaction { request: RequestId, group: GroupId, producer: Producer },
+    /// A query for the state of the partition's producers, which only the leader answers.
+    DescribeProducers { request: RequestId, group: GroupId },
     /// A read barrier. Answered with [`Reply::Assured`](super::Reply::Assured) once this replica has applied every
     /// entry that is committed now.
     Barrier {

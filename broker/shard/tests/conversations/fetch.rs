@@ -4,6 +4,7 @@ use crate::node::Answer;
 use crate::world::{N1, N2, N3, World};
 use raftline_proto::ids::{GroupId, NodeId, Offset};
 use raftline_proto::time::Timestamp;
+use raftline_proto::transactions::Isolation;
 use raftline_shard::types::{Event, FetchError, FetchRequest, OffsetQuery, Reply, ServedBy};
 use std::time::Duration;
 
@@ -301,6 +302,7 @@ fn a_fetch_that_waits_on_a_follower_gets_no_records_of_a_later_term() {
                 deadline,
                 served_by,
                 known_term,
+                isolation: Isolation::ReadUncommitted,
             })
         });
         world.ask(leader, |request| Event::Transfer {

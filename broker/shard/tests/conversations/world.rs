@@ -7,10 +7,13 @@ use raftline_proto::entry::{BatchInfo, ProducerBatch};
 use raftline_proto::ids::{BootId, GroupId, Incarnation, NodeId, Offset, ProducerId, TopicId};
 use raftline_proto::metadata::BrokerRecord;
 use raftline_proto::time::{Monotonic, Now, Timestamp};
+use raftline_proto::transactions::BatchRole;
+use raftline_proto::transactions::Isolation;
 use raftline_raft::types::{Message, Role};
 use raftline_shard::ShardConfig;
 use raftline_shard::config::{Joined, Timings, TopicDefaults};
 use raftline_shard::heartbeat::HeartbeatPayload;
+use raftline_shard::types::Precondition;
 use raftline_shard::types::{
     ControllerCommand, ControllerError, ControllerReply, Durability, Event, FetchError, FetchRequest,
     ProduceError, ProduceRequest, Produced, ReplicaDescription, Reply, RequestId, ServedBy, ShardAlarm,
@@ -429,10 +432,19 @@ impl World {
                 epoch,
                 base_sequence,
             }),
+            role: BatchRole::Plain,
         };
         let payload = Payload::Batch(text.to_owned());
         move |request| {
-            let produce = ProduceRequest { request, group, in_term: None, batch, durability, deadline };
+            let produce = ProduceRequest {
+                request,
+                group,
+                in_term: None,
+                batch,
+                durability,
+                deadline,
+                precondition: Precondition::None,
+            };
             Event::Produce { produce, payload }
         }
     }
@@ -500,6 +512,7 @@ impl World {
                 deadline,
                 served_by: ServedBy::Leader,
                 known_term: None,
+                isolation: Isolation::ReadUncommitted,
             })
         })
     }

@@ -267,6 +267,7 @@ impl Member {
             member_id: is_checked.then(|| self.id.clone()),
             member_epoch: if is_checked { epoch } else { -1 },
             partitions: Some(vec![TopicPartition { topic: TOPIC.to_owned(), partition }]),
+            require_stable: false,
         })
     }
 
@@ -355,6 +356,7 @@ impl Member {
             GroupResponse::Done
             | GroupResponse::Described(_)
             | GroupResponse::Listed(_)
+            | GroupResponse::PendingProducers(_)
             | GroupResponse::ConsumerDescribed(_) => {}
         }
     }

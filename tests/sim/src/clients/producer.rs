@@ -320,7 +320,10 @@ impl Producer {
             ProduceError::OutOfOrderSequence { .. } => {
                 self.resend(number, None, AttemptOutcome::NotAppended, around, wishes);
             }
-            ProduceError::ProducerFenced { .. } | ProduceError::TooLarge { .. } => {
+            ProduceError::ProducerFenced { .. }
+            | ProduceError::TooLarge { .. }
+            | ProduceError::Unverified
+            | ProduceError::TransactionState => {
                 wishes.violation = Some(format!("{} is told {error:?}", self.describe()));
             }
         }

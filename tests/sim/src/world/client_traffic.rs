@@ -1,6 +1,8 @@
 //! Carries the traffic of the clients. Messages on a connection stay in order, and are lost if the node
 //! dies.
 
+use raftline_proto::transactions::Isolation;
+use raftline_shard::types::Precondition;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -277,7 +279,15 @@ impl World {
                 });
                 let payload = Payload::Batch(batch);
                 let (in_term, batch) = (None, info);
-                let produce = ProduceRequest { request, group, in_term, batch, durability, deadline };
+                let produce = ProduceRequest {
+                    request,
+                    group,
+                    in_term,
+                    batch,
+                    durability,
+                    deadline,
+                    precondition: Precondition::None,
+                };
                 let event = Event::Produce { produce, payload };
                 (self.shard_of(group), asked, event)
             }
@@ -295,6 +305,7 @@ impl World {
                     deadline,
                     served_by,
                     known_term,
+                    isolation: Isolation::ReadUncommitted,
                 });
                 (self.shard_of(group), RequestInfo::Fetch { group, from, served_by }, event)
             }

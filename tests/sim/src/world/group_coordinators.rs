@@ -103,8 +103,13 @@ impl World {
             |it: &Process| it.machines.groups.values().any(|hosted| hosted.runtime.leads_in().is_some());
         let others = self.nodes.values().filter_map(|node| node.process.as_ref());
         for process in others.filter(|it| it.life != successor && leads(it)) {
-            let fetch =
-                OffsetFetch { group: group.to_owned(), member_id: None, member_epoch: -1, partitions: None };
+            let fetch = OffsetFetch {
+                group: group.to_owned(),
+                member_id: None,
+                member_epoch: -1,
+                partitions: None,
+                require_stable: false,
+            };
             let ask = Request::Group(Box::new(GroupRequest::OffsetFetch(fetch)));
             let call = Box::new(Call { tag: u64::MAX, to: process.life.node, ask });
             self.heap.push(self.heap.now(), Step::Request { client: REPORTER, call, straggles: false });

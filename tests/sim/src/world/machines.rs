@@ -258,6 +258,7 @@ impl World {
                     self.hosted::<M>(life, group).map(|hosted| hosted.waiting.remove(&request));
                     M::respond(self, life, request, answer);
                 }
+                Action::Call(..) => unreachable!("no simulated machine makes calls"),
                 Action::Report(event) => {
                     self.trace(Place::at(life.node, group), "machine", 0, || format!("{event:?}"));
                     M::mark(self, &event);

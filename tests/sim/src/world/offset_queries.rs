@@ -85,6 +85,9 @@ fn queried(query: OffsetQuery) -> Option<QueryKind> {
         OffsetQuery::Earliest => Some(QueryKind::Start),
         OffsetQuery::Latest => Some(QueryKind::End),
         OffsetQuery::EndOfTerm(term) => Some(QueryKind::EndOfTerm(term)),
-        OffsetQuery::LatestIn(_) | OffsetQuery::AtOrAfter(_) | OffsetQuery::MaxTimestamp => None,
+        OffsetQuery::LastStable
+        | OffsetQuery::LatestIn(_)
+        | OffsetQuery::AtOrAfter(_)
+        | OffsetQuery::MaxTimestamp => None,
     }
 }

@@ -105,6 +105,8 @@ fn key(record: &GroupRecord) -> Vec<u8> {
     let mut writer = Writer::new();
     let (kind, of) = match record {
         GroupRecord::Offset { group, topic, .. } => (kind::OFFSET, [group, topic].to_vec()),
+        // The legacy format has no such record, and no legacy key is empty.
+        GroupRecord::PendingOffset { .. } => return Vec::new(),
         GroupRecord::Classic { group, .. } => (kind::CLASSIC, vec![group]),
         GroupRecord::Consumer { group, .. } | GroupRecord::ConsumerTargetEpoch { group, .. } => {
             (kind::CONSUMER, vec![group])

@@ -7,7 +7,7 @@ use crate::consumer_groups::limits::{
 };
 use crate::consumer_groups::record::{
     Assignment, ClassicMemberValue, ClassicSupport, ClassicValue, ConsumerMemberValue, ConsumerValue,
-    CurrentValue, GroupRecord, MemberState, OffsetValue, PartitionEpochs,
+    CurrentValue, GroupRecord, MemberState, OffsetValue, PartitionEpochs, PendingKey, PendingValue,
 };
 use crate::consumer_groups::types::GroupProtocol;
 use crate::fields::{
@@ -17,7 +17,9 @@ use crate::fields::{
 use alloc::string::String;
 use alloc::vec::Vec;
 use raftline_proto::cursor::Reader;
+use raftline_proto::ids::ProducerId;
 use raftline_proto::time::Timestamp;
+use raftline_proto::transactions::Serial;
 
 /// Reads the group, topic and partition from the key of an offset commit.
 pub(super) fn offset_key<'a>(key: &mut Reader<'a>) -> Read<(&'a str, &'a str, i32)> {
@@ -25,14 +27,30 @@ pub(super) fn offset_key<'a>(key: &mut Reader<'a>) -> Read<(&'a str, &'a str, i3
 }
 
 pub(super) fn offset_value(bytes: Option<&[u8]>) -> Read<Option<OffsetValue>> {
-    value(bytes, PLAIN_VERSION, |reader| {
-        Ok(OffsetValue {
-            offset: int64(reader)?,
-            leader_epoch: int32(reader)?,
-            metadata: text(reader)?,
-            commit_timestamp: Timestamp(int64(reader)?),
-        })
+    value(bytes, PLAIN_VERSION, offset_fields)
+}
+
+fn offset_fields(reader: &mut Reader<'_>) -> Read<OffsetValue> {
+    Ok(OffsetValue {
+        offset: int64(reader)?,
+        leader_epoch: int32(reader)?,
+        metadata: text(reader)?,
+        commit_timestamp: Timestamp(int64(reader)?),
     })
+}
+
+pub(super) fn pending_offset(key: &mut Reader<'_>, bytes: Option<&[u8]>) -> Read<GroupRecord> {
+    let ((group, topic, partition), producer) = (offset_key(key)?, ProducerId(int64(key)?.cast_unsigned()));
+    let value = value(bytes, PLAIN_VERSION, |reader| {
+        Ok(PendingValue {
+            offset: offset_fields(reader)?,
+            epoch: int16(reader)?.cast_unsigned(),
+            serial: Serial(int32(reader)?.cast_unsigned()),
+            order: int64(reader)?.cast_unsigned(),
+        })
+    })?;
+    let key = PendingKey { group: group.into(), topic: topic.into(), partition, producer };
+    Ok(GroupRecord::PendingOffset { key, value })
 }
 
 pub(super) fn offset(key: &mut Reader<'_>, bytes: Option<&[u8]>) -> Read<GroupRecord> {

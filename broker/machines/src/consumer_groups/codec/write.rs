@@ -22,6 +22,11 @@ pub(super) fn key(record: &GroupRecord) -> Vec<u8> {
             put_text(&mut writer, topic);
             put_int32(&mut writer, *partition);
         }
+        GroupRecord::PendingOffset { key, .. } => {
+            put_text(&mut writer, &key.topic);
+            put_int32(&mut writer, key.partition);
+            put_int64(&mut writer, key.producer.0.cast_signed());
+        }
         GroupRecord::Classic { .. }
         | GroupRecord::Consumer { .. }
         | GroupRecord::ConsumerTargetEpoch { .. } => {}
@@ -35,6 +40,7 @@ pub(super) fn key(record: &GroupRecord) -> Vec<u8> {
 fn kind_of(record: &GroupRecord) -> i16 {
     match record {
         GroupRecord::Offset { .. } => kind::OFFSET,
+        GroupRecord::PendingOffset { .. } => kind::PENDING_OFFSET,
         GroupRecord::Classic { .. } => kind::CLASSIC,
         GroupRecord::Consumer { .. } => kind::CONSUMER,
         GroupRecord::ConsumerTargetEpoch { .. } => kind::CONSUMER_TARGET_EPOCH,
@@ -48,6 +54,13 @@ pub(super) fn value(record: &GroupRecord, topic_id: TopicIds<'_>) -> Option<Vec<
     let mut writer = Writer::new();
     match record {
         GroupRecord::Offset { value, .. } => offset(&mut writer, value.as_ref()?),
+        GroupRecord::PendingOffset { value, .. } => {
+            let value = value.as_ref()?;
+            offset(&mut writer, &value.offset);
+            put_int16(&mut writer, value.epoch.cast_signed());
+            put_int32(&mut writer, value.serial.0.cast_signed());
+            put_int64(&mut writer, value.order.cast_signed());
+        }
         GroupRecord::Classic { value, .. } => classic(&mut writer, value.as_ref()?),
         GroupRecord::Consumer { value, .. } => consumer(&mut writer, value.as_ref()?),
         GroupRecord::ConsumerTargetEpoch { value, .. } => {

@@ -35,6 +35,8 @@ pub enum GroupError {
     InvalidCommitOffsetSize,
     /// 42: the request is inconsistent or too large, for the given reason.
     InvalidRequest(Cow<'static, str>),
+    /// 48: the transaction has already ended.
+    InvalidTxnState,
     /// 68: the group still has members.
     NonEmptyGroup,
     /// 69: the group does not exist, or uses the other protocol.
@@ -116,6 +118,7 @@ codes! {
     InvalidSessionTimeout = 26,
     RebalanceInProgress = 27,
     InvalidCommitOffsetSize = 28,
+    InvalidTxnState = 48,
     NonEmptyGroup = 68,
     GroupIdNotFound = 69,
     GroupMaxSizeReached = 81,
@@ -148,6 +151,7 @@ impl GroupError {
             | Self::InvalidSessionTimeout
             | Self::RebalanceInProgress
             | Self::InvalidCommitOffsetSize
+            | Self::InvalidTxnState
             | Self::NonEmptyGroup
             | Self::GroupIdNotFound
             | Self::GroupMaxSizeReached
@@ -184,6 +188,7 @@ impl GroupError {
             Self::RebalanceInProgress => "the group is rebalancing; rejoin the group",
             Self::InvalidCommitOffsetSize => "the group or its coordinator has too many committed offsets",
             Self::InvalidRequest(reason) => reason,
+            Self::InvalidTxnState => "the producer has no open transaction that includes the group's offsets",
             Self::NonEmptyGroup => "the group has members",
             Self::GroupIdNotFound => "the group does not exist, or uses a different group protocol",
             Self::MemberIdRequired { .. } => {

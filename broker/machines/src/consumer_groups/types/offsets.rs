@@ -3,6 +3,8 @@
 use super::GroupError;
 use alloc::string::String;
 use alloc::vec::Vec;
+use raftline_proto::time::{Monotonic, Timestamp};
+use raftline_proto::transactions::{Producer, Serial};
 
 /// A partition as a client names it. It may not exist.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -23,6 +25,23 @@ pub struct OffsetCommit {
     /// The member's generation or KIP-848 member epoch, or -1 if the sender is not a member of the group.
     pub generation: i32,
     pub offsets: Vec<CommitOffset>,
+}
+
+/// A transaction whose coordinator has confirmed that it is ongoing and includes this partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct VerifiedTransaction {
+    pub producer: Producer,
+    pub serial: Serial,
+    /// The time on this broker before the coordinator was asked.
+    pub asked_at: Monotonic,
+}
+
+/// A producer whose open transaction has pending offsets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PendingProducer {
+    pub producer: Producer,
+    /// When one of the offsets was written.
+    pub since: Timestamp,
 }
 
 /// The position to store for one partition.
@@ -55,6 +74,8 @@ pub struct OffsetFetch {
     pub member_epoch: i32,
     /// The partitions to read, or `None` for all.
     pub partitions: Option<Vec<TopicPartition>>,
+    /// Whether to withhold the offsets that an open transaction may still change (KIP-447).
+    pub require_stable: bool,
 }
 
 /// One partition's entry in an OffsetFetch response.
@@ -67,6 +88,8 @@ pub struct FetchedOffset {
     pub leader_epoch: i32,
     /// The string that was stored with the offset.
     pub metadata: String,
+    /// True if the offset was withheld because of `require_stable`. The client must ask again.
+    pub is_unstable: bool,
 }
 
 /// A request to remove some of a group's committed offsets.

@@ -17,6 +17,7 @@ pub(super) fn value(record: &GroupRecord, target_epoch: i32) -> Option<Vec<u8>> 
     writer.u8(version(record));
     match record {
         GroupRecord::Offset { value, .. } => offset(&mut writer, value.as_ref()?),
+        GroupRecord::PendingOffset { .. } => return None,
         GroupRecord::Classic { value, .. } => classic(&mut writer, value.as_ref()?),
         GroupRecord::Consumer { value, .. } => consumer(&mut writer, value.as_ref()?, target_epoch),
         GroupRecord::ConsumerTargetEpoch { .. } => {
@@ -44,6 +45,7 @@ fn version(record: &GroupRecord) -> u8 {
             CURRENT_VERSION_WITH_EPOCHS
         }
         GroupRecord::Offset { .. }
+        | GroupRecord::PendingOffset { .. }
         | GroupRecord::Classic { .. }
         | GroupRecord::Consumer { .. }
         | GroupRecord::ConsumerTargetEpoch { .. }
