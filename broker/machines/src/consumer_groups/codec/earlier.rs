@@ -1,9 +1,10 @@
 //! The legacy record format, which Raftline used before it adopted Kafka's. A leader that loads such records rewrites
 //! them in Kafka's format.
 //!
-//! A key is a `u8` kind followed by names. The kind is never 0, while every Kafka key starts with a zero byte. A value
-//! starts with a `u8` version, which is 1 unless noted. Integers are little-endian, strings have a `u16` size, and
-//! bytes and lists have a `u32` count. An optional string (`?`) is a `u8` 0, or a `u8` 1 and the string.
+//! A key is a `u8` kind followed by names. The kind is never 0, while every Kafka key starts with a zero byte. The key
+//! of a pending offset starts with 39, which is not a legacy kind either. A value starts with a `u8` version, which is 1
+//! unless noted. Integers are little-endian, strings have a `u16` size, and bytes and lists have a `u32` count. An
+//! optional string (`?`) is a `u8` 0, or a `u8` 1 and the string.
 //!
 //! | kind | key after the kind | value after the version |
 //! | --- | --- | --- |
@@ -42,7 +43,7 @@ use raftline_proto::cursor::{Reader, Writer};
 /// Returns whether `key` is in the legacy format.
 #[must_use]
 pub fn is_earlier(key: &[u8]) -> bool {
-    key.first().is_some_and(|kind| *kind != 0)
+    key.first().is_some_and(|kind| *kind != 0) && !key.starts_with(&super::kind::PENDING_OFFSET.to_be_bytes())
 }
 
 /// Decodes a legacy record into current records. A KIP-848 group yields two, because its legacy record included the
