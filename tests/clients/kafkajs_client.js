@@ -104,12 +104,14 @@ async function consume() {
   await consumer.connect();
   await consumer.subscribe({ topic, fromBeginning: true });
   let found = 0;
+  let next = start;
   await new Promise((done) => {
     consumer.run({
       autoCommit: false,
       eachMessage: async ({ partition: from, message }) => {
-        // What comes before the seek counts, or does not, as what comes after it.
-        if (from !== partition || found === count || Number(message.offset) !== start + found) return;
+        // Records may arrive before the seek, and again after it. Transactions leave gaps in the offsets.
+        if (from !== partition || found === count || Number(message.offset) < next) return;
+        next = Number(message.offset) + 1;
         const headers = Object.entries(message.headers).flatMap(([name, values]) =>
           [values].flat().map((value) => ({ name, value: encoded(value) })),
         );
@@ -132,6 +134,36 @@ async function member() {
   await consumer.connect();
   await consumer.subscribe({ topic, fromBeginning: true });
   await consumer.run({ eachMessage: async ({ message }) => fs.writeSync(1, `${message.value}\n`) });
+}
+
+// Performs the steps on standard input, and answers each one. transaction_cases.py sends the steps.
+async function transact() {
+  const producer = kafka.producer({
+    createPartitioner: Partitioners.DefaultPartitioner,
+    transactionalId: given.transactional,
+    idempotent: true,
+    maxInFlightRequests: 1,
+  });
+  await producer.connect();
+  let transaction;
+  const steps = {
+    begin: async () => (transaction = await producer.transaction()),
+    send: ({ topic, value }) => transaction.send({ topic, messages: [{ value }] }),
+    send_offset: ({ group, topic, offset }) =>
+      transaction.sendOffsets({ consumerGroupId: group, topics: [{ topic, partitions: [{ partition: 0, offset: String(offset) }] }] }),
+    commit: () => transaction.commit(),
+    abort: () => transaction.abort(),
+  };
+  for await (const line of readline.createInterface({ input: process.stdin, crlfDelay: Infinity })) {
+    const step = JSON.parse(line);
+    try {
+      await steps[step.what](step);
+      tell({});
+    } catch (error) {
+      tell({ error: why(error) ?? String(error) });
+    }
+  }
+  await producer.disconnect();
 }
 
 async function admin() {
@@ -217,7 +249,7 @@ function why(error) {
   return error.type ?? causes.filter(Boolean).map(why).find(Boolean);
 }
 
-const COMMANDS = { produce, consume, member, admin };
+const COMMANDS = { produce, consume, member, transact, admin };
 COMMANDS[process.argv[2]]().catch((error) => {
   const refused = why(error);
   if (refused === undefined) throw error;

@@ -35,6 +35,8 @@ func main() {
 		consume(arguments)
 	case "member":
 		member(arguments)
+	case "transact":
+		transact(arguments)
 	case "admin":
 		driven.Answer(ask(arguments))
 	default:
@@ -64,7 +66,6 @@ func produce(arguments driven.Arguments) {
 	if arguments.RecordBytesMax != 0 {
 		config.Producer.MaxMessageBytes = int(arguments.RecordBytesMax)
 	}
-	config.Producer.Transaction.ID = arguments.Transactional
 	if arguments.Idempotent {
 		// The first three are what it demands; its three attempts are over before a new leader is there.
 		config.Producer.Idempotent = true
