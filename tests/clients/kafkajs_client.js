@@ -9,9 +9,10 @@ const { CompressionCodecs, CompressionTypes, ConfigResourceTypes, Kafka, Partiti
 // from other packages, in the way that it has for any codec.
 const zstd = require("@mongodb-js/zstd");
 const lz4 = require("lz4js");
+const xxh32 = require("lz4js/xxh32");
 CompressionCodecs[CompressionTypes.Snappy] = require("kafkajs-snappy");
 CompressionCodecs[CompressionTypes.LZ4] = () => ({
-  compress: async (encoder) => Buffer.from(lz4.compress(encoder.buffer)),
+  compress: async (encoder) => withIndependentBlocks(Buffer.from(lz4.compress(encoder.buffer))),
   decompress: async (buffer) => Buffer.from(lz4.decompress(buffer)),
 });
 CompressionCodecs[CompressionTypes.ZSTD] = () => ({
@@ -43,6 +44,14 @@ const kafka = new Kafka({
 const encoded = (bytes) => (bytes === null || bytes === undefined ? null : bytes.toString("base64"));
 const decoded = (text) => (text === null ? null : Buffer.from(text, "base64"));
 const tell = (answer) => fs.writeSync(1, JSON.stringify(answer) + "\n");
+
+// lz4js marks its blocks as linked, which brokers reject. A batch fits in one block, so the flag can simply be set.
+function withIndependentBlocks(frame) {
+  const [FLAGS, CHECKSUM, INDEPENDENT] = [4, 6, 0x20];
+  frame[FLAGS] |= INDEPENDENT;
+  frame[CHECKSUM] = xxh32.hash(0, frame, FLAGS, CHECKSUM - FLAGS) >> 8;
+  return frame;
+}
 
 function loggingIn({ ca, cert, key, mechanism, user, password, token }) {
   const ssl = { ca: fs.readFileSync(ca) };
