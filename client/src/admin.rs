@@ -12,16 +12,18 @@ mod overview;
 mod schemas;
 mod tables;
 mod topics;
+mod transactions;
 
 use crate::clock::{self, format_duration};
 use crate::cluster::{Backoff, Cluster, NO_LEADER, refusal, time_left};
-use crate::config::MissingTopic;
+use crate::config::{Isolation, MissingTopic};
 use crate::connection::{Purpose, Stub, describe_status, final_refusal};
 use crate::descriptions::{ClusterMetadata, NodeStatus, Spent};
 use crate::error::{AdminError, ErrorCode, Refusal};
 use crate::limits::METADATA_ATTEMPT_TIMEOUT;
 use crate::start_at::StartAt;
 use crate::wire::Convert;
+use parking_lot::Mutex;
 use raftline_proto::api;
 use raftline_proto::ids::{NodeId, Offset, PartitionIndex};
 use raftline_proto::time::Timestamp;
@@ -36,6 +38,7 @@ pub use offsets::OffsetReset;
 pub use schemas::SchemaName;
 pub use tables::NewTable;
 pub use topics::NewTopic;
+pub(crate) use transactions::{TransactionOwner, TransactionalId};
 
 /// A client for administrative requests. Each request is routed to a broker that can handle it, and is retried after
 /// retriable errors until [`crate::ClientConfig::request_timeout`] expires.
@@ -57,6 +60,7 @@ pub use topics::NewTopic;
 #[derive(Clone, Debug)]
 pub struct Admin {
     cluster: Arc<Cluster>,
+    isolation: Isolation,
 }
 
 /// A reply that may carry an error.
@@ -79,15 +83,18 @@ macro_rules! replies {
 }
 
 replies!(true: CreateTopicReply, FinalizeUpgradeReply, AdminReply, ConsumerGroupHeartbeatReply, CommitOffsetsReply, DeleteOffsetsReply,
-    RegisterSchemaReply, DeleteSchemaReply, DeleteRecordsReply, TraceProduceReply);
+    RegisterSchemaReply, DeleteSchemaReply, DeleteRecordsReply, TraceProduceReply, TransactionReply);
 replies!(false: DescribeTopicReply, ListOffsetReply, ListConsumerGroupsReply, DescribeConsumerGroupReply, FetchOffsetsReply, CheckSchemaReply, GetSchemaReply,
-    ListSubjectsReply, DescribeSubjectReply, ListUsersReply, ListAclsReply, TestAclReply, ListQuotasReply, HoldHeartbeatReply);
+    ListSubjectsReply, DescribeSubjectReply, ListUsersReply, ListAclsReply, TestAclReply, ListQuotasReply, HoldHeartbeatReply,
+    ListTransactionsReply, DescribeTransactionReply, DescribeProducersReply);
 
 /// The broker to which an admin request is sent first.
 enum Recipient<'a> {
     Controller,
     /// Any broker, which forwards the request if necessary.
     AnyBroker,
+    /// The coordinator that answered the previous request, if known. Any other broker redirects the request.
+    Coordinator(&'a Mutex<Option<NodeId>>),
     /// The request goes only to this broker.
     Node(NodeId),
     Leader {
@@ -98,7 +105,15 @@ enum Recipient<'a> {
 
 impl Admin {
     pub(crate) fn new(cluster: Arc<Cluster>) -> Self {
-        Self { cluster }
+        Self { cluster, isolation: Isolation::ReadUncommitted }
+    }
+
+    /// Returns an admin client that looks up offsets as a consumer with this isolation level does. With
+    /// [`Isolation::ReadCommitted`], a partition ends at its last stable offset, and [`Admin::committed_offsets`] waits
+    /// for open transactions that have committed one of the offsets.
+    #[must_use]
+    pub fn with_isolation(self, isolation: Isolation) -> Self {
+        Self { isolation, ..self }
     }
 
     /// Returns the brokers and the named topics (all topics if empty), as seen by the first broker that responds.
@@ -159,6 +174,7 @@ impl Admin {
             partition: partition.0,
             at: Some(at),
             consistency: 0,
+            isolation: self.isolation.convert().into(),
         };
         let question = format!("get an offset of topic `{topic}` partition {partition}");
         let reply = self
@@ -318,7 +334,7 @@ impl Admin {
         let deadline = clock::monotonic() + waited;
         let mut backoff = Backoff::new(&self.cluster.config);
         let mut last_failure = "no broker was available".to_owned();
-        let mut hint = None;
+        let mut hint = if let Recipient::Coordinator(known) = whom { known.lock().take() } else { None };
         let mut was_refused = false;
         let mut silent: Option<String> = None;
         if let Recipient::Leader { topic, .. } = whom {
@@ -329,7 +345,8 @@ impl Admin {
                 let (question, may_be_done) = (question.to_owned(), R::CHANGES_STATE);
                 return Err(AdminError::TimedOut { question, waited, last_failure, may_be_done });
             };
-            match self.target(&whom, hint.take(), silent.as_deref()) {
+            let hinted = hint.take();
+            match self.target(&whom, hinted, silent.as_deref()) {
                 None => last_failure = NO_LEADER.into(),
                 Some((address, stub)) => {
                     match tokio::time::timeout(
@@ -351,7 +368,12 @@ impl Admin {
                         },
                         Ok(Some(Ok(response))) => {
                             let mut reply = response.into_inner();
-                            let Some(error) = reply.error() else { return Ok(reply) };
+                            let Some(error) = reply.error() else {
+                                if let Recipient::Coordinator(known) = whom {
+                                    *known.lock() = hinted;
+                                }
+                                return Ok(reply);
+                            };
                             hint = error.leader_node.map(NodeId);
                             let refusal = refusal(error);
                             if !is_retriable(refusal.code) {
@@ -435,18 +457,20 @@ impl Admin {
         let view = self.cluster.view();
         let node = hint.filter(|_| !matches!(whom, Recipient::Node(_))).or_else(|| match whom {
             Recipient::Controller => view.controller,
-            Recipient::AnyBroker => None,
+            Recipient::AnyBroker | Recipient::Coordinator(_) => None,
             Recipient::Node(node) => Some(*node),
             Recipient::Leader { topic, partition } => view.leader(topic, partition.0).map(|(node, _)| node),
         });
         let known = node.and_then(|node| view.brokers.get(&node).cloned());
         let address = match whom {
             Recipient::Leader { .. } | Recipient::Node(_) => known?,
-            Recipient::Controller | Recipient::AnyBroker => known.or_else(|| {
-                let mut candidates = self.cluster.candidates(None);
-                candidates.sort_by_key(|address| Some(address.as_str()) == silent);
-                candidates.into_iter().next()
-            })?,
+            Recipient::Controller | Recipient::AnyBroker | Recipient::Coordinator(_) => {
+                known.or_else(|| {
+                    let mut candidates = self.cluster.candidates(None);
+                    candidates.sort_by_key(|address| Some(address.as_str()) == silent);
+                    candidates.into_iter().next()
+                })?
+            }
         };
         let stub = self.cluster.connections.stub(Purpose::Requests, &address).ok()?;
         Some((address, stub))

@@ -10,6 +10,7 @@ use crate::error::{Attempt, Attempts, ConnectError};
 use crate::group_consumer::GroupConsumer;
 use crate::producer::Producer;
 use crate::table::Table;
+use crate::transactions::{Pipeline, TransactionConfig, TransactionError, TransactionalProducer};
 use raftline_proto::PROTOCOL_MISMATCH_PREFIX;
 use std::sync::Arc;
 
@@ -74,7 +75,35 @@ impl Client {
     /// Creates a producer. Must be called within a tokio runtime, because it spawns a task.
     #[must_use]
     pub fn producer(&self, config: ProducerConfig) -> Producer {
-        Producer::start(self.cluster.clone(), config)
+        Producer::start(self.cluster.clone(), config, None)
+    }
+
+    /// Creates a producer that writes atomically to several partitions. It takes over the transactional id: earlier
+    /// producers with that id are fenced, and their open transaction is aborted.
+    ///
+    /// # Errors
+    /// [`TransactionError::Request`] if the id or the timeout is invalid, the client lacks the `Write` permission on
+    /// the id, the cluster's feature level is too low, or no coordinator answered in time.
+    pub async fn transactional_producer(
+        &self,
+        transactional_id: impl Into<String>,
+        config: TransactionConfig,
+    ) -> Result<TransactionalProducer, TransactionError> {
+        TransactionalProducer::start(self, transactional_id.into(), config).await
+    }
+
+    /// Creates a consume-transform-produce loop, which joins `group` and commits its offsets in the transactions of
+    /// `producer`. It reads committed records only, and ignores the `auto_commit` and `processed` settings. Must be
+    /// called within a tokio runtime, because it spawns a task.
+    #[must_use]
+    pub fn pipeline(
+        &self,
+        producer: TransactionalProducer,
+        group: impl Into<String>,
+        topics: impl IntoIterator<Item = impl Into<String>>,
+        config: GroupConsumerConfig,
+    ) -> Pipeline {
+        Pipeline::new(producer, self.group_consumer(group, topics, Pipeline::consumer_config(config)))
     }
 
     /// Creates a consumer with no assigned partitions.

@@ -12,7 +12,7 @@ use crate::start_at::StartAt;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use crate::wire::{Compression, Durability};
+pub use crate::wire::{Compression, Durability, Isolation};
 
 /// Connection settings for a [`crate::Client`].
 #[derive(Clone, Debug)]
@@ -198,6 +198,9 @@ pub struct ConsumerConfig {
     /// How long the consumer retries a partition that no broker knows, before it returns
     /// [`crate::ConsumeError::UnknownPartition`].
     pub unknown_timeout: Duration,
+    /// Whether the consumer reads the records of open and aborted transactions. With [`Isolation::ReadCommitted`], a
+    /// group consumer also waits for the offsets that an open transaction has committed for its partitions.
+    pub isolation: Isolation,
     #[doc(hidden)]
     pub interceptors: Vec<Hook<dyn ConsumerInterceptor>>,
 }
@@ -208,12 +211,18 @@ impl Default for ConsumerConfig {
             prefetch_bytes: 16 << 20,
             out_of_range: OutOfRange::Fail,
             unknown_timeout: Duration::from_secs(10),
+            isolation: Isolation::ReadUncommitted,
             interceptors: Vec::new(),
         }
     }
 }
 
-setters!(ConsumerConfig { prefetch_bytes: usize, out_of_range: OutOfRange, unknown_timeout: Duration });
+setters!(ConsumerConfig {
+    prefetch_bytes: usize,
+    out_of_range: OutOfRange,
+    unknown_timeout: Duration,
+    isolation: Isolation
+});
 
 impl ConsumerConfig {
     /// Adds an interceptor. Interceptors run in the order in which they were added.

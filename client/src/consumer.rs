@@ -267,6 +267,11 @@ impl Consumer {
             .insert((topic.into(), partition), Assigned::new(self.generation, None, start, raft_group));
     }
 
+    /// Reads a partition again from `offset`. Unlike a seek, this still detects that the topic was recreated.
+    pub(crate) fn rewind(&mut self, of: &TopicPartition, offset: Offset) {
+        self.subscribe(of.topic.clone(), of.partition, StartAt::Offset(offset), self.raft_group(of));
+    }
+
     pub(crate) fn raft_group(&self, of: &TopicPartition) -> Option<u64> {
         self.assigned.get(&(of.topic.clone(), of.partition))?.raft_group
     }

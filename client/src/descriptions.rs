@@ -38,5 +38,6 @@ mod cluster;
 mod groups;
 mod node;
 mod schemas;
+mod transactions;
 
-pub use {access::*, cluster::*, groups::*, node::*, schemas::*};
+pub use {access::*, cluster::*, groups::*, node::*, schemas::*, transactions::*};

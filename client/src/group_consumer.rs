@@ -9,10 +9,11 @@
 mod acknowledger;
 mod membership;
 mod pending_rebalance;
+mod transactional;
 
 pub use acknowledger::Acknowledger;
 
-use crate::admin::Admin;
+use crate::admin::{Admin, TransactionOwner};
 use crate::client::Client;
 use crate::clock;
 use crate::config::{AutoCommit, GroupConsumerConfig, Processed};
@@ -90,7 +91,7 @@ impl GroupConsumer {
     ) -> Self {
         let (sender, told) = watch::channel(MembershipUpdate::Nothing);
         let (commands, inbox) = mpsc::channel(MEMBER_COMMANDS_MAX);
-        let admin = client.admin();
+        let admin = client.admin().with_isolation(config.consumer.isolation);
         let membership = Membership::new(admin.clone(), &group, topics, &config, sender, inbox);
         Self {
             group,
@@ -304,6 +305,7 @@ impl GroupConsumer {
     /// [`CommitError::NotAMember`] if the consumer was removed from the group. Other members may own its partitions.
     pub async fn commit(&mut self) -> Result<(), CommitError> {
         self.count_as_read();
+        self.skip_offsets_without_records();
         self.commit_now(|_| true).await
     }
 
@@ -326,6 +328,11 @@ impl GroupConsumer {
     /// The final commit failed. The consumer still leaves the group.
     pub async fn close(mut self) -> Result<(), CommitError> {
         self.count_as_read();
+        self.skip_offsets_without_records();
+        self.leave().await
+    }
+
+    async fn leave(mut self) -> Result<(), CommitError> {
         self.wait_for_application(None).await;
         let earlier = self.finish_rebalance().await;
         self.start_rebalance(RebalanceKind::Revoking, self.reading.clone());
@@ -344,7 +351,7 @@ impl GroupConsumer {
     /// As [`GroupConsumer::close`].
     pub async fn close_without_last(mut self) -> Result<(), CommitError> {
         self.returned.clear();
-        self.close().await
+        self.leave().await
     }
 
     fn count_as_read(&mut self) {
@@ -468,7 +475,7 @@ impl GroupConsumer {
             return self.admin.list_offsets(new, self.config.start).await;
         };
         let firsts = self.admin.list_offsets(new, StartAt::Start).await?;
-        let ends = self.admin.list_offsets(new, StartAt::End).await?;
+        let ends = self.admin.high_watermarks(new).await?;
         Ok(firsts.into_iter().zip(ends).map(|(first, end)| asked.clamp(first, end)).collect())
     }
 
@@ -503,6 +510,7 @@ impl GroupConsumer {
             return;
         }
         self.commit_at = next_commit(&self.config);
+        self.skip_offsets_without_records();
         if let Some((offsets, answer)) = &mut self.committing {
             match answer.try_recv() {
                 // The previous commit is still pending. Newer offsets go with the next one.
@@ -517,7 +525,7 @@ impl GroupConsumer {
         if offsets.is_empty() {
             return;
         }
-        let (command, answer) = self.commit_command(&offsets);
+        let (command, answer) = self.commit_command(&offsets, None);
         if self.commands.try_send(command).is_ok() {
             self.committing = Some((offsets, answer));
         }
@@ -531,7 +539,7 @@ impl GroupConsumer {
             return Ok(());
         }
         let stopped = || CommitError::Stopped { group: self.group.clone() };
-        let (command, answer) = self.commit_command(&offsets);
+        let (command, answer) = self.commit_command(&offsets, None);
         self.commands.send(command).await.map_err(|_| stopped())?;
         answer.await.map_err(|_| stopped())??;
         self.committed.extend(offsets);
@@ -541,11 +549,12 @@ impl GroupConsumer {
     fn commit_command(
         &self,
         offsets: &Positions,
+        transaction: Option<TransactionOwner>,
     ) -> (MemberCommand, oneshot::Receiver<Result<(), CommitError>>) {
         let (done, answer) = oneshot::channel();
         let raft_groups =
             offsets.keys().filter_map(|it| Some((it.clone(), self.consumer.raft_group(it)?))).collect();
-        (MemberCommand::Commit { offsets: offsets.clone(), raft_groups, done }, answer)
+        (MemberCommand::Commit { offsets: offsets.clone(), raft_groups, transaction, done }, answer)
     }
 
     fn uncommitted(&self, of: impl Fn(&TopicPartition) -> bool) -> Positions {

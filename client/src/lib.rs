@@ -1,4 +1,5 @@
-//! Raftline's client: [`Producer`], [`Consumer`], [`GroupConsumer`], [`Table`] and [`Admin`] over one [`Client`].
+//! Raftline's client: [`Producer`], [`TransactionalProducer`], [`Consumer`], [`GroupConsumer`], [`Table`] and [`Admin`]
+//! over one [`Client`].
 //!
 //! The client uses the native gRPC API (`proto/proto/api.proto`), discovers partition leaders, and follows leader changes.
 //! By default, a record is acknowledged once a majority of its partition's replicas has fsynced it. Retries neither
@@ -32,7 +33,8 @@
 //! crate) and `blocking` (a synchronous API). See docs/client.md for a guide with examples.
 //!
 //! To read the source, start with `client`, `config`, `error` and `record`. Continue with `cluster` (the metadata cache),
-//! `discovery` and `connection`, and then `producer`, `partitioner`, `consumer`, `group_consumer`, `table` and `admin`.
+//! `discovery` and `connection`, and then `producer`, `partitioner`, `consumer`, `group_consumer`, `transactions`, `table`
+//! and `admin`.
 #![forbid(unsafe_code)]
 
 /// Defines a builder method for each field, so that callers keep compiling when a struct gains fields.
@@ -73,6 +75,7 @@ mod security;
 mod session;
 mod start_at;
 mod table;
+mod transactions;
 mod wire;
 
 pub use admin::{
@@ -82,7 +85,7 @@ pub use admin::{
 pub use client::Client;
 pub use config::{
     Assignor, AutoCommit, ClientConfig, Compression, ConsumerConfig, Durability, GroupConsumerConfig,
-    Idempotence, MissingTopic, OutOfRange, Processed, ProducerConfig,
+    Idempotence, Isolation, MissingTopic, OutOfRange, Processed, ProducerConfig,
 };
 pub use consumer::Consumer;
 pub use error::{
@@ -103,6 +106,10 @@ pub use table::{
     Compare, Consistency, Direction, Election, KeyRange, KeyValue, LeaderWatch, Leadership, Lease, LeaseId,
     Lock, Operation, OperationResult, Relation, Revision, Scan, ScanOptions, Sequence, Swap, Table,
     TableError, TableStatus, Txn, TxnOutcome, Watch, WatchEvent,
+};
+pub use transactions::{
+    AbortCause, Pipeline, PipelineBatch, Transaction, TransactionConfig, TransactionError,
+    TransactionalProducer,
 };
 
 pub use raftline_proto::access::{self, ScramMechanism};

@@ -24,7 +24,7 @@ use crate::partitioner::{StickyPartitioner, partition_of_key};
 use crate::record::Record;
 use parking_lot::{Mutex, RwLock};
 use queue::{PushParams, Queue, Wake};
-use raftline_proto::ids::PartitionIndex;
+use raftline_proto::ids::{PartitionIndex, ProducerId};
 use raftline_proto::limits::{BATCH_BYTES_MAX, RECORD_HEADERS_MAX};
 use sender::{Event, Sender};
 use std::collections::HashMap;
@@ -77,6 +77,8 @@ struct Handle {
 #[derive(Debug)]
 pub(crate) struct Shared {
     config: ProducerConfig,
+    /// The id under which all batches are written, if the producer belongs to a `TransactionalProducer`.
+    transactional_id: Option<String>,
     in_flight_batches: usize,
     /// The bytes that may still be queued before `send` waits for acknowledgements.
     budget: Arc<Semaphore>,
@@ -97,13 +99,18 @@ struct Topic {
 }
 
 impl Producer {
-    pub(crate) fn start(cluster: Arc<Cluster>, config: ProducerConfig) -> Self {
+    pub(crate) fn start(
+        cluster: Arc<Cluster>,
+        config: ProducerConfig,
+        transactional_id: Option<String>,
+    ) -> Self {
         let budget_bytes = config.in_flight_bytes.clamp(1, u32::MAX as usize);
         let shared = Arc::new(Shared {
             in_flight_batches: config.in_flight_batches.clamp(1, BATCHES_IN_FLIGHT_MAX),
             budget: Arc::new(Semaphore::new(budget_bytes)),
             budget_bytes,
             config,
+            transactional_id,
             topics: RwLock::default(),
             queues: Mutex::default(),
             closed: AtomicBool::new(false),
@@ -184,6 +191,21 @@ impl Producer {
     pub async fn close(self) -> Result<(), DeliveryError> {
         self.handle.shared.closed.store(true, Ordering::Release);
         self.flush().await
+    }
+
+    /// Sets the producer id and epoch of the next transaction's batches.
+    pub(crate) fn begin_transaction(&self, producer_id: u64, epoch: u16) {
+        let identity = batch::ProducerIdentity { id: ProducerId(producer_id), epoch, is_transactional: true };
+        // If the sender task is gone, the transaction's flush fails.
+        let _ = self.handle.events.send(Event::Identified(identity));
+    }
+
+    /// Fails the pending batches, and waits until no later record can get the transaction's epoch.
+    pub(crate) async fn end_transaction(&self) {
+        let (done, ended) = oneshot::channel();
+        // If the sender task is gone, nothing is sent any more.
+        let _ = self.handle.events.send(Event::EndTransaction(done));
+        let _ = ended.await;
     }
 
     /// Fetches the metadata of a topic on its first use, and creates its queues.

@@ -19,7 +19,7 @@ macro_rules! unchanged {
     };
 }
 
-unchanged!(bool, i32, u32, u64, String, BTreeMap<String, String>, BTreeMap<String, u32>);
+unchanged!(bool, i32, i64, u32, u64, String, BTreeMap<String, String>, BTreeMap<String, u32>);
 
 impl<A: Convert<B>, B> Convert<Option<B>> for Option<A> {
     fn convert(self) -> Option<B> {
@@ -76,6 +76,16 @@ mirrored! {
         Leader,
         /// The leader has assigned an offset. The record may be lost if the leader's process crashes.
         None,
+    }
+
+    /// The records of transactions that a consumer reads.
+    Isolation = api::Isolation {
+        /// All records, including those of open and aborted transactions. This is the default, as in Kafka.
+        #[default]
+        ReadUncommitted,
+        /// All records except those of aborted transactions. Reading waits at the first record of an open transaction,
+        /// whose offset is the partition's last stable offset.
+        ReadCommitted,
     }
 
     /// The compression codec of a batch. Brokers store batches compressed, and every Kafka client can decompress them.
@@ -172,5 +182,11 @@ mirrored! {
         /// The schema is invalid or incompatible with earlier versions, or the subject does not allow the change. The
         /// message gives the reason.
         SchemaRefused,
+        /// No such transactional id.
+        TransactionNotFound,
+        /// The request does not match the state of the transaction.
+        InvalidTransactionState,
+        /// The producer id does not belong to the transactional id, which may have expired.
+        UnknownProducerId,
     }
 }

@@ -27,8 +27,8 @@ pub struct ProduceRequest {
     /// The partition's number, from 0.
     #[prost(uint32, tag = "3")]
     pub partition: u32,
-    /// Exactly one Kafka record batch, v2 (magic 2), with base offset 0, consecutive offsets, a valid CRC-32C and no
-    /// transaction.
+    /// Exactly one Kafka record batch, v2 (magic 2), with base offset 0, consecutive offsets and a valid CRC-32C. It must
+    /// not be a control batch.
     #[prost(bytes = "bytes", tag = "4")]
     pub batch: ::prost::bytes::Bytes,
     #[prost(enumeration = "Durability", tag = "5")]
@@ -36,6 +36,10 @@ pub struct ProduceRequest {
     /// How long to wait for the commit; 0 means the broker's default (30 s). After TIMED_OUT the outcome is unknown.
     #[prost(uint32, tag = "6")]
     pub timeout_ms: u32,
+    /// The producer's transactional id. It must be set if, and only if, the batch is transactional. Such a batch always waits
+    /// for QUORUM, and sequence numbers start at 0 in each transaction. Since level 12.
+    #[prost(string, tag = "7")]
+    pub transactional_id: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ProduceReply {
@@ -139,6 +143,8 @@ pub struct FetchRequest {
     pub max_wait_ms: u32,
     #[prost(enumeration = "Consistency", tag = "10")]
     pub consistency: i32,
+    #[prost(enumeration = "Isolation", tag = "11")]
+    pub isolation: i32,
     #[prost(oneof = "fetch_request::From", tags = "3, 4, 5, 6")]
     pub from: ::core::option::Option<fetch_request::From>,
 }
@@ -163,7 +169,8 @@ pub mod fetch_request {
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FetchReply {
     /// Whole committed record batches, back to back. The first may start before the requested offset: skip the records
-    /// below it. Empty if no records arrived in time.
+    /// below it. Empty if no records arrived in time. Transaction markers and, under ISOLATION_READ_COMMITTED, aborted
+    /// batches are replaced by batches without records. Continue after the last offset in a batch's header.
     #[prost(bytes = "bytes", tag = "1")]
     pub batches: ::prost::bytes::Bytes,
     /// The log start offset.
@@ -186,6 +193,9 @@ pub struct FetchReply {
     /// higher ids.
     #[prost(uint64, tag = "7")]
     pub raft_group: u64,
+    /// The first offset of the oldest open transaction, or else the high watermark. Absent from older brokers.
+    #[prost(uint64, optional, tag = "8")]
+    pub last_stable_offset: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListOffsetRequest {
@@ -195,6 +205,8 @@ pub struct ListOffsetRequest {
     pub partition: u32,
     #[prost(enumeration = "Consistency", tag = "6")]
     pub consistency: i32,
+    #[prost(enumeration = "Isolation", tag = "7")]
+    pub isolation: i32,
     #[prost(oneof = "list_offset_request::At", tags = "3, 4, 5")]
     pub at: ::core::option::Option<list_offset_request::At>,
 }
@@ -818,6 +830,12 @@ pub struct ReplicaStatus {
     /// The previous leader of a leaderless replica, if the replica has seen one since it started.
     #[prost(uint32, optional, tag = "20")]
     pub last_leader_node: ::core::option::Option<u32>,
+    /// The offset below which every transaction has ended. Absent from older brokers, and if the replica is not running.
+    #[prost(uint64, optional, tag = "21")]
+    pub last_stable_offset: ::core::option::Option<u64>,
+    /// The open transaction that determines the last stable offset, if there is one.
+    #[prost(message, optional, tag = "22")]
+    pub oldest_transaction: ::core::option::Option<OpenTransaction>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FollowerStatus {
@@ -1080,6 +1098,9 @@ pub struct FetchOffsetsRequest {
     /// The partitions to return offsets for. If empty, all committed offsets are returned.
     #[prost(message, repeated, tag = "2")]
     pub partitions: ::prost::alloc::vec::Vec<TopicPartitions>,
+    /// Fails with BUSY while an open transaction may still change one of the offsets (KIP-447).
+    #[prost(bool, tag = "3")]
+    pub require_stable: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FetchOffsetsReply {
@@ -1109,6 +1130,172 @@ pub struct DeleteOffsetsReply {
 pub struct DeleteConsumerGroupRequest {
     #[prost(string, tag = "1")]
     pub group: ::prost::alloc::string::String,
+}
+/// One instance of a producer. A higher epoch of the same id fences all lower ones.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ProducerIdentity {
+    /// At most 63 bits.
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    /// At most 15 bits.
+    #[prost(uint32, tag = "2")]
+    pub epoch: u32,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct InitTransactionsRequest {
+    /// 1 to 1,024 bytes.
+    #[prost(string, tag = "1")]
+    pub transactional_id: ::prost::alloc::string::String,
+    /// The time from a transaction's first write after which the coordinator aborts it. From 1 to the brokers'
+    /// --transaction-timeout-max-ms.
+    #[prost(uint32, tag = "2")]
+    pub timeout_ms: u32,
+    /// The identity of a producer that wants to continue after an error. The call then fences no other producer.
+    #[prost(message, optional, tag = "3")]
+    pub resumes: ::core::option::Option<ProducerIdentity>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TransactionReply {
+    #[prost(message, optional, tag = "1")]
+    pub error: ::core::option::Option<Error>,
+    /// The identity for the producer's next transaction.
+    #[prost(message, optional, tag = "2")]
+    pub producer: ::core::option::Option<ProducerIdentity>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CommitTransactionOffsetsRequest {
+    #[prost(string, tag = "1")]
+    pub transactional_id: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub producer: ::core::option::Option<ProducerIdentity>,
+    /// With a member id, the commit is rejected if that member no longer owns the partitions (KIP-447). Without one, it is
+    /// not checked against the group's members.
+    #[prost(message, optional, tag = "3")]
+    pub commit: ::core::option::Option<CommitOffsetsRequest>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EndTransactionRequest {
+    #[prost(string, tag = "1")]
+    pub transactional_id: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub producer: ::core::option::Option<ProducerIdentity>,
+    /// False aborts the transaction.
+    #[prost(bool, tag = "3")]
+    pub commit: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListTransactionsRequest {
+    /// Filters by the states in TransactionInfo, ignoring case. Empty matches all.
+    #[prost(string, repeated, tag = "1")]
+    pub states: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Filters by producer id. Empty matches all.
+    #[prost(uint64, repeated, tag = "2")]
+    pub producer_ids: ::prost::alloc::vec::Vec<u64>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListTransactionsReply {
+    #[prost(message, optional, tag = "1")]
+    pub error: ::core::option::Option<Error>,
+    #[prost(message, repeated, tag = "2")]
+    pub transactions: ::prost::alloc::vec::Vec<TransactionInfo>,
+    /// True if matching ids were omitted for lack of permission. Set only for a client that may describe the cluster.
+    #[prost(bool, tag = "3")]
+    pub is_incomplete: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TransactionInfo {
+    #[prost(string, tag = "1")]
+    pub transactional_id: ::prost::alloc::string::String,
+    /// Kafka's transaction state: "Empty", "Ongoing", "PrepareCommit", "PrepareAbort", "CompleteCommit" or "CompleteAbort".
+    #[prost(string, tag = "2")]
+    pub state: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "3")]
+    pub producer_id: u64,
+    #[prost(uint32, tag = "4")]
+    pub producer_epoch: u32,
+    /// When the current or last transaction began, in milliseconds since the Unix epoch.
+    #[prost(int64, optional, tag = "5")]
+    pub started_ms: ::core::option::Option<i64>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DescribeTransactionRequest {
+    #[prost(string, tag = "1")]
+    pub transactional_id: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DescribeTransactionReply {
+    #[prost(message, optional, tag = "1")]
+    pub error: ::core::option::Option<Error>,
+    #[prost(message, optional, tag = "2")]
+    pub transaction: ::core::option::Option<TransactionInfo>,
+    #[prost(uint32, tag = "3")]
+    pub timeout_ms: u32,
+    /// The partitions of the open transaction, in the topics that the client may describe.
+    #[prost(message, repeated, tag = "4")]
+    pub partitions: ::prost::alloc::vec::Vec<TopicPartitions>,
+    /// The transaction coordinator, if known.
+    #[prost(uint32, optional, tag = "5")]
+    pub coordinator_node: ::core::option::Option<u32>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AbortTransactionRequest {
+    #[prost(string, tag = "1")]
+    pub transactional_id: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DescribeProducersRequest {
+    #[prost(string, tag = "1")]
+    pub topic: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "2")]
+    pub partition: u32,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DescribeProducersReply {
+    #[prost(message, optional, tag = "1")]
+    pub error: ::core::option::Option<Error>,
+    /// For `__consumer_offsets`, the producers whose open transaction has committed offsets there.
+    #[prost(message, repeated, tag = "2")]
+    pub producers: ::prost::alloc::vec::Vec<ProducerInfo>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ProducerInfo {
+    #[prost(uint64, tag = "1")]
+    pub producer_id: u64,
+    #[prost(uint32, tag = "2")]
+    pub producer_epoch: u32,
+    /// The sequence number of the last record in this epoch, if there is one.
+    #[prost(uint32, optional, tag = "3")]
+    pub last_sequence: ::core::option::Option<u32>,
+    /// The timestamp of the last batch or marker, in milliseconds since the Unix epoch.
+    #[prost(int64, tag = "4")]
+    pub last_timestamp_ms: i64,
+    #[prost(message, optional, tag = "5")]
+    pub open_transaction: ::core::option::Option<OpenTransaction>,
+}
+/// A transaction that has records in a partition, but no marker yet.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OpenTransaction {
+    #[prost(uint64, tag = "1")]
+    pub producer_id: u64,
+    /// The offset of the transaction's first record. Always 0 in `__consumer_offsets`.
+    #[prost(uint64, tag = "2")]
+    pub first_offset: u64,
+    /// The time since the replica learned of the transaction. A restart of the broker resets it.
+    #[prost(uint64, tag = "3")]
+    pub age_ms: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AbortPartitionTransactionRequest {
+    #[prost(string, tag = "1")]
+    pub topic: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "2")]
+    pub partition: u32,
+    #[prost(uint64, tag = "3")]
+    pub producer_id: u64,
+    /// CAN BREAK ATOMICITY. Skips the check that no coordinator knows the transaction as open. The transaction may then
+    /// still commit in its other partitions.
+    #[prost(bool, tag = "4")]
+    pub force: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SchemaText {
@@ -1495,7 +1682,8 @@ pub enum ErrorCode {
     BatchTooLarge = 23,
     /// The producer's sequence number skips ahead, or repeats a batch older than its last five.
     OutOfOrderSequence = 24,
-    /// A later instance of the producer has taken over.
+    /// A later instance of the producer has taken over. A transactional producer also gets this error after a timeout or an
+    /// operator has aborted its transaction; InitTransactions with `resumes` succeeds only in that case.
     ProducerFenced = 25,
     TopicExists = 26,
     /// The name is empty, longer than 249 bytes, "." or "..", or has characters other than letters, digits, '.', '_' and
@@ -1536,6 +1724,12 @@ pub enum ErrorCode {
     SchemaNotFound = 43,
     /// The schema is invalid or incompatible, or the subject does not allow the change. The message gives the cause.
     SchemaRefused = 44,
+    /// The transactional id does not exist.
+    TransactionNotFound = 45,
+    /// The request does not match the state of the transaction. A producer must abort its transaction.
+    InvalidTransactionState = 46,
+    /// The producer id does not belong to the transactional id, which may have expired. Call InitTransactions.
+    UnknownProducerId = 47,
 }
 impl ErrorCode {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -1578,6 +1772,9 @@ impl ErrorCode {
             Self::NotAuthorized => "NOT_AUTHORIZED",
             Self::SchemaNotFound => "SCHEMA_NOT_FOUND",
             Self::SchemaRefused => "SCHEMA_REFUSED",
+            Self::TransactionNotFound => "TRANSACTION_NOT_FOUND",
+            Self::InvalidTransactionState => "INVALID_TRANSACTION_STATE",
+            Self::UnknownProducerId => "UNKNOWN_PRODUCER_ID",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1617,6 +1814,9 @@ impl ErrorCode {
             "NOT_AUTHORIZED" => Some(Self::NotAuthorized),
             "SCHEMA_NOT_FOUND" => Some(Self::SchemaNotFound),
             "SCHEMA_REFUSED" => Some(Self::SchemaRefused),
+            "TRANSACTION_NOT_FOUND" => Some(Self::TransactionNotFound),
+            "INVALID_TRANSACTION_STATE" => Some(Self::InvalidTransactionState),
+            "UNKNOWN_PRODUCER_ID" => Some(Self::UnknownProducerId),
             _ => None,
         }
     }
@@ -1692,6 +1892,36 @@ impl Consistency {
             "CONSISTENCY_LINEARIZABLE" => Some(Self::Linearizable),
             "CONSISTENCY_LEASE" => Some(Self::Lease),
             "CONSISTENCY_LOCAL" => Some(Self::Local),
+            _ => None,
+        }
+    }
+}
+/// The records of transactions that a read returns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Isolation {
+    /// All records below the high watermark, including those of open and aborted transactions.
+    ReadUncommitted = 0,
+    /// The records below the last stable offset, except those of aborted transactions. The last stable offset takes the
+    /// place of the high watermark as the end of the partition.
+    ReadCommitted = 1,
+}
+impl Isolation {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::ReadUncommitted => "ISOLATION_READ_UNCOMMITTED",
+            Self::ReadCommitted => "ISOLATION_READ_COMMITTED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "ISOLATION_READ_UNCOMMITTED" => Some(Self::ReadUncommitted),
+            "ISOLATION_READ_COMMITTED" => Some(Self::ReadCommitted),
             _ => None,
         }
     }
@@ -2806,6 +3036,216 @@ pub mod broker_client {
                 );
             self.inner.unary(req, path, codec).await
         }
+        /// Takes over a transactional id: fences its earlier producers, and aborts their open transaction. Any broker can
+        /// answer. Errors: INVALID_REQUEST, LIMIT_EXCEEDED, and PRODUCER_FENCED if `resumes` is set.
+        pub async fn init_transactions(
+            &mut self,
+            request: impl tonic::IntoRequest<super::InitTransactionsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::TransactionReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/raftline.api.v1.Broker/InitTransactions",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("raftline.api.v1.Broker", "InitTransactions"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Commits a group's offsets within a transaction. They take effect if the transaction commits. NOT_COORDINATOR names
+        /// the group's coordinator. Errors: those of CommitOffsets, PRODUCER_FENCED, UNKNOWN_PRODUCER_ID and
+        /// INVALID_TRANSACTION_STATE.
+        pub async fn commit_transaction_offsets(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CommitTransactionOffsetsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CommitOffsetsReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/raftline.api.v1.Broker/CommitTransactionOffsets",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("raftline.api.v1.Broker", "CommitTransactionOffsets"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+        /// Commits or aborts a transaction, and responds once that decision is durable. NOT_COORDINATOR names the transaction
+        /// coordinator. Errors: PRODUCER_FENCED, UNKNOWN_PRODUCER_ID, and INVALID_TRANSACTION_STATE for a commit of a
+        /// transaction that wrote nothing, or for a retry with the other outcome.
+        pub async fn end_transaction(
+            &mut self,
+            request: impl tonic::IntoRequest<super::EndTransactionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::TransactionReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/raftline.api.v1.Broker/EndTransaction",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("raftline.api.v1.Broker", "EndTransaction"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Lists the transactional ids of all coordinators that the client may describe, sorted by id.
+        pub async fn list_transactions(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListTransactionsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListTransactionsReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/raftline.api.v1.Broker/ListTransactions",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("raftline.api.v1.Broker", "ListTransactions"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns a transactional id's current or last transaction. Any broker can answer. Error: TRANSACTION_NOT_FOUND.
+        pub async fn describe_transaction(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DescribeTransactionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DescribeTransactionReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/raftline.api.v1.Broker/DescribeTransaction",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("raftline.api.v1.Broker", "DescribeTransaction"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+        /// Aborts a transactional id's ongoing transaction, as a timeout would. Any broker can answer. Errors:
+        /// TRANSACTION_NOT_FOUND, and INVALID_TRANSACTION_STATE if no transaction is ongoing.
+        pub async fn abort_transaction(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AbortTransactionRequest>,
+        ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/raftline.api.v1.Broker/AbortTransaction",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("raftline.api.v1.Broker", "AbortTransaction"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns the idempotent and transactional producers that a partition knows. NOT_LEADER names the broker to retry at.
+        pub async fn describe_producers(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DescribeProducersRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DescribeProducersReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/raftline.api.v1.Broker/DescribeProducers",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("raftline.api.v1.Broker", "DescribeProducers"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Aborts a hanging transaction, which no coordinator will end, in one partition. NOT_LEADER names the broker to retry
+        /// at. INVALID_TRANSACTION_STATE if the producer has no open transaction there, or if the transaction is not hanging.
+        pub async fn abort_partition_transaction(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AbortPartitionTransactionRequest>,
+        ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/raftline.api.v1.Broker/AbortPartitionTransaction",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new(
+                        "raftline.api.v1.Broker",
+                        "AbortPartitionTransaction",
+                    ),
+                );
+            self.inner.unary(req, path, codec).await
+        }
         /// Registers a schema as the next version of a subject, or returns the existing version.
         pub async fn register_schema(
             &mut self,
@@ -3388,6 +3828,71 @@ pub mod broker_server {
         async fn delete_consumer_group(
             &self,
             request: tonic::Request<super::DeleteConsumerGroupRequest>,
+        ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>;
+        /// Takes over a transactional id: fences its earlier producers, and aborts their open transaction. Any broker can
+        /// answer. Errors: INVALID_REQUEST, LIMIT_EXCEEDED, and PRODUCER_FENCED if `resumes` is set.
+        async fn init_transactions(
+            &self,
+            request: tonic::Request<super::InitTransactionsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::TransactionReply>,
+            tonic::Status,
+        >;
+        /// Commits a group's offsets within a transaction. They take effect if the transaction commits. NOT_COORDINATOR names
+        /// the group's coordinator. Errors: those of CommitOffsets, PRODUCER_FENCED, UNKNOWN_PRODUCER_ID and
+        /// INVALID_TRANSACTION_STATE.
+        async fn commit_transaction_offsets(
+            &self,
+            request: tonic::Request<super::CommitTransactionOffsetsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CommitOffsetsReply>,
+            tonic::Status,
+        >;
+        /// Commits or aborts a transaction, and responds once that decision is durable. NOT_COORDINATOR names the transaction
+        /// coordinator. Errors: PRODUCER_FENCED, UNKNOWN_PRODUCER_ID, and INVALID_TRANSACTION_STATE for a commit of a
+        /// transaction that wrote nothing, or for a retry with the other outcome.
+        async fn end_transaction(
+            &self,
+            request: tonic::Request<super::EndTransactionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::TransactionReply>,
+            tonic::Status,
+        >;
+        /// Lists the transactional ids of all coordinators that the client may describe, sorted by id.
+        async fn list_transactions(
+            &self,
+            request: tonic::Request<super::ListTransactionsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListTransactionsReply>,
+            tonic::Status,
+        >;
+        /// Returns a transactional id's current or last transaction. Any broker can answer. Error: TRANSACTION_NOT_FOUND.
+        async fn describe_transaction(
+            &self,
+            request: tonic::Request<super::DescribeTransactionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DescribeTransactionReply>,
+            tonic::Status,
+        >;
+        /// Aborts a transactional id's ongoing transaction, as a timeout would. Any broker can answer. Errors:
+        /// TRANSACTION_NOT_FOUND, and INVALID_TRANSACTION_STATE if no transaction is ongoing.
+        async fn abort_transaction(
+            &self,
+            request: tonic::Request<super::AbortTransactionRequest>,
+        ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>;
+        /// Returns the idempotent and transactional producers that a partition knows. NOT_LEADER names the broker to retry at.
+        async fn describe_producers(
+            &self,
+            request: tonic::Request<super::DescribeProducersRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DescribeProducersReply>,
+            tonic::Status,
+        >;
+        /// Aborts a hanging transaction, which no coordinator will end, in one partition. NOT_LEADER names the broker to retry
+        /// at. INVALID_TRANSACTION_STATE if the producer has no open transaction there, or if the transaction is not hanging.
+        async fn abort_partition_transaction(
+            &self,
+            request: tonic::Request<super::AbortPartitionTransactionRequest>,
         ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>;
         /// Registers a schema as the next version of a subject, or returns the existing version.
         async fn register_schema(
@@ -5096,6 +5601,373 @@ pub mod broker_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DeleteConsumerGroupSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/raftline.api.v1.Broker/InitTransactions" => {
+                    #[allow(non_camel_case_types)]
+                    struct InitTransactionsSvc<T: Broker>(pub Arc<T>);
+                    impl<
+                        T: Broker,
+                    > tonic::server::UnaryService<super::InitTransactionsRequest>
+                    for InitTransactionsSvc<T> {
+                        type Response = super::TransactionReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::InitTransactionsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Broker>::init_transactions(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = InitTransactionsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/raftline.api.v1.Broker/CommitTransactionOffsets" => {
+                    #[allow(non_camel_case_types)]
+                    struct CommitTransactionOffsetsSvc<T: Broker>(pub Arc<T>);
+                    impl<
+                        T: Broker,
+                    > tonic::server::UnaryService<super::CommitTransactionOffsetsRequest>
+                    for CommitTransactionOffsetsSvc<T> {
+                        type Response = super::CommitOffsetsReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                super::CommitTransactionOffsetsRequest,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Broker>::commit_transaction_offsets(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CommitTransactionOffsetsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/raftline.api.v1.Broker/EndTransaction" => {
+                    #[allow(non_camel_case_types)]
+                    struct EndTransactionSvc<T: Broker>(pub Arc<T>);
+                    impl<
+                        T: Broker,
+                    > tonic::server::UnaryService<super::EndTransactionRequest>
+                    for EndTransactionSvc<T> {
+                        type Response = super::TransactionReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::EndTransactionRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Broker>::end_transaction(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = EndTransactionSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/raftline.api.v1.Broker/ListTransactions" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListTransactionsSvc<T: Broker>(pub Arc<T>);
+                    impl<
+                        T: Broker,
+                    > tonic::server::UnaryService<super::ListTransactionsRequest>
+                    for ListTransactionsSvc<T> {
+                        type Response = super::ListTransactionsReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListTransactionsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Broker>::list_transactions(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListTransactionsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/raftline.api.v1.Broker/DescribeTransaction" => {
+                    #[allow(non_camel_case_types)]
+                    struct DescribeTransactionSvc<T: Broker>(pub Arc<T>);
+                    impl<
+                        T: Broker,
+                    > tonic::server::UnaryService<super::DescribeTransactionRequest>
+                    for DescribeTransactionSvc<T> {
+                        type Response = super::DescribeTransactionReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DescribeTransactionRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Broker>::describe_transaction(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DescribeTransactionSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/raftline.api.v1.Broker/AbortTransaction" => {
+                    #[allow(non_camel_case_types)]
+                    struct AbortTransactionSvc<T: Broker>(pub Arc<T>);
+                    impl<
+                        T: Broker,
+                    > tonic::server::UnaryService<super::AbortTransactionRequest>
+                    for AbortTransactionSvc<T> {
+                        type Response = super::AdminReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AbortTransactionRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Broker>::abort_transaction(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AbortTransactionSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/raftline.api.v1.Broker/DescribeProducers" => {
+                    #[allow(non_camel_case_types)]
+                    struct DescribeProducersSvc<T: Broker>(pub Arc<T>);
+                    impl<
+                        T: Broker,
+                    > tonic::server::UnaryService<super::DescribeProducersRequest>
+                    for DescribeProducersSvc<T> {
+                        type Response = super::DescribeProducersReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DescribeProducersRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Broker>::describe_producers(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DescribeProducersSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/raftline.api.v1.Broker/AbortPartitionTransaction" => {
+                    #[allow(non_camel_case_types)]
+                    struct AbortPartitionTransactionSvc<T: Broker>(pub Arc<T>);
+                    impl<
+                        T: Broker,
+                    > tonic::server::UnaryService<
+                        super::AbortPartitionTransactionRequest,
+                    > for AbortPartitionTransactionSvc<T> {
+                        type Response = super::AdminReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                super::AbortPartitionTransactionRequest,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Broker>::abort_partition_transaction(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AbortPartitionTransactionSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -1,6 +1,7 @@
 //! Converts the broker's typed errors into gRPC errors: a code for programs, and a message that gives the outcome, the
 //! cause and the next step.
 
+use raftline_machines::transactions::types::TransactionError;
 use raftline_proto::api::{self, Error, ErrorCode};
 use raftline_proto::batch::BatchError;
 use raftline_proto::ids::NodeId;
@@ -57,6 +58,7 @@ macro_rules! refusable {
 refusable!(AdminReply DescribeConsumerGroupReply ConsumerGroupHeartbeatReply CommitOffsetsReply FetchOffsetsReply DeleteOffsetsReply);
 refusable!(RegisterSchemaReply CheckSchemaReply GetSchemaReply ListSubjectsReply DeleteSchemaReply DescribeSubjectReply);
 refusable!(ListUsersReply ListAclsReply TestAclReply ListQuotasReply DeleteRecordsReply HoldHeartbeatReply);
+refusable!(TransactionReply ListTransactionsReply DescribeTransactionReply DescribeProducersReply);
 refusable!(ListOffsetReply InitProducerReply CreateTopicReply DescribeTopicReply FinalizeUpgradeReply ListConsumerGroupsReply TraceProduceReply);
 
 /// Converts an ACL denial to the value for a reply's `error` field.
@@ -198,7 +200,7 @@ pub(crate) fn produce(place: PartitionName<'_>, found: &ProduceError) -> Error {
         ),
         ProduceError::Busy | ProduceError::Unverified => busy(),
         ProduceError::TransactionState => error(
-            ErrorCode::InvalidRequest,
+            ErrorCode::InvalidTransactionState,
             format!("the producer has an open transaction in {place}, so its batches must be transactional"),
         ),
         ProduceError::DiskFull { free_bytes, reserve_bytes } => error(
@@ -263,6 +265,27 @@ pub(crate) fn fetch(place: PartitionName<'_>, found: &FetchError) -> Error {
         FetchError::Storage(reason) => {
             error(ErrorCode::StorageError, format!("{place} cannot be read on this broker: {reason}"))
         }
+    }
+}
+
+/// Converts a transaction coordinator's error for the transactional id `id`.
+pub(crate) fn transaction(id: &str, found: TransactionError) -> Error {
+    error(transaction_code(found), format!("transactional id `{}`: {found}", display_name(id)))
+}
+
+pub(crate) const fn transaction_code(found: TransactionError) -> ErrorCode {
+    match found {
+        // A coordinator may have appended the request's record before it lost its leadership.
+        TransactionError::Loading | TransactionError::Unavailable | TransactionError::NotCoordinator => {
+            ErrorCode::TimedOut
+        }
+        TransactionError::Concurrent => ErrorCode::Busy,
+        TransactionError::InvalidId | TransactionError::InvalidTimeout => ErrorCode::InvalidRequest,
+        TransactionError::OverLimit => ErrorCode::LimitExceeded,
+        TransactionError::InvalidState => ErrorCode::InvalidTransactionState,
+        TransactionError::WrongProducerId => ErrorCode::UnknownProducerId,
+        TransactionError::Fenced => ErrorCode::ProducerFenced,
+        TransactionError::UnknownId => ErrorCode::TransactionNotFound,
     }
 }
 

@@ -9,7 +9,7 @@ use raftline_proto::access::{Operation, QuotaKind, Resource};
 use raftline_proto::api::fetch_request::From as FetchFrom;
 use raftline_proto::api::list_offset_request::At;
 use raftline_proto::api::{
-    Consistency, Error, ErrorCode, FetchReply, FetchRequest, ListOffsetReply, ListOffsetRequest,
+    self, Consistency, Error, ErrorCode, FetchReply, FetchRequest, ListOffsetReply, ListOffsetRequest,
 };
 use raftline_proto::batch::BatchHeader;
 use raftline_proto::ids::{GroupId, Offset};
@@ -32,6 +32,7 @@ struct ResolvedFetch {
     bytes_max: u64,
     wait: Duration,
     freshness: Consistency,
+    isolation: Isolation,
 }
 
 impl ResolvedFetch {
@@ -161,7 +162,9 @@ pub(crate) async fn list_offset(broker: &Broker, request: ListOffsetRequest) -> 
             Some(At::TimestampMs(ms)) => OffsetQuery::AtOrAfter(Timestamp(ms)),
             None => return Err(missing("at", "start, end or timestamp_ms")),
         };
-        offset(broker, place, group, freshness, query).await.map(|offset| (offset, freshness))
+        offset(broker, place, group, (freshness, isolation(request.isolation)?), query)
+            .await
+            .map(|offset| (offset, freshness))
     };
     match found.await {
         Ok((offset, freshness)) => {
@@ -180,13 +183,13 @@ async fn resolve(
     let freshness = await_consistency(broker, group, request.consistency)
         .await
         .map_err(|why| errors::fetch(place, &why))?;
+    let isolation = isolation(request.isolation)?;
+    let look_up = |query| offset(broker, place, group, (freshness, isolation), query);
     let from = match request.from {
         Some(FetchFrom::Offset(offset)) => Offset(offset),
-        Some(FetchFrom::TimestampMs(ms)) => {
-            offset(broker, place, group, freshness, OffsetQuery::AtOrAfter(Timestamp(ms))).await?
-        }
-        Some(FetchFrom::Start(_)) => offset(broker, place, group, freshness, OffsetQuery::Earliest).await?,
-        Some(FetchFrom::End(_)) => offset(broker, place, group, freshness, OffsetQuery::Latest).await?,
+        Some(FetchFrom::TimestampMs(ms)) => look_up(OffsetQuery::AtOrAfter(Timestamp(ms))).await?,
+        Some(FetchFrom::Start(_)) => look_up(OffsetQuery::Earliest).await?,
+        Some(FetchFrom::End(_)) => look_up(OffsetQuery::Latest).await?,
         None => return Err(missing("from", "offset, timestamp_ms, start or end")),
     };
     let bytes_max = match request.max_bytes {
@@ -195,7 +198,7 @@ async fn resolve(
     };
     let bytes_min = u64::from(request.min_bytes).clamp(1, bytes_max);
     let wait = Duration::from_millis(u64::from(request.max_wait_ms)).min(limits::FETCH_WAIT_MAX);
-    Ok(ResolvedFetch { group, from, bytes_min, bytes_max, wait, freshness })
+    Ok(ResolvedFetch { group, from, bytes_min, bytes_max, wait, freshness, isolation })
 }
 
 async fn read(
@@ -203,7 +206,7 @@ async fn read(
     place: PartitionName<'_>,
     resolved: ResolvedFetch,
 ) -> Result<FetchedBatches, Error> {
-    let ResolvedFetch { group, from, bytes_min, bytes_max, wait, freshness } = resolved;
+    let ResolvedFetch { group, from, bytes_min, bytes_max, wait, freshness, isolation } = resolved;
     let fetch = Fetch {
         group,
         from,
@@ -212,7 +215,7 @@ async fn read(
         deadline: broker.clock.after(wait),
         served_by: if freshness == Consistency::Default { ServedBy::Leader } else { ServedBy::AnyReplica },
         known_term: None,
-        isolation: Isolation::ReadUncommitted,
+        isolation,
     };
     let found = tokio::select! {
         found = broker.partitions.fetch(fetch) => found,
@@ -222,7 +225,36 @@ async fn read(
     found.map_err(|found| errors::fetch(place, &found))
 }
 
+fn isolation(wanted: i32) -> Result<Isolation, Error> {
+    match api::Isolation::try_from(wanted) {
+        Ok(api::Isolation::ReadUncommitted) => Ok(Isolation::ReadUncommitted),
+        Ok(api::Isolation::ReadCommitted) => Ok(Isolation::ReadCommitted),
+        Err(_) => Err(errors::error(
+            ErrorCode::InvalidRequest,
+            format!("unknown isolation level {wanted}: use 0 (read uncommitted) or 1 (read committed)"),
+        )),
+    }
+}
+
+/// Looks up an offset. For a `read_committed` reader, the result is at most the last stable offset.
 async fn offset(
+    broker: &Broker,
+    place: PartitionName<'_>,
+    group: GroupId,
+    (freshness, isolation): (Consistency, Isolation),
+    query: OffsetQuery,
+) -> Result<Offset, Error> {
+    let ask = |query| query_offset(broker, place, group, freshness, query);
+    match (isolation, query) {
+        (Isolation::ReadCommitted, OffsetQuery::Latest) => ask(OffsetQuery::LastStable).await,
+        (Isolation::ReadCommitted, OffsetQuery::AtOrAfter(_)) => {
+            Ok(ask(query).await?.min(ask(OffsetQuery::LastStable).await?))
+        }
+        _ => ask(query).await,
+    }
+}
+
+async fn query_offset(
     broker: &Broker,
     place: PartitionName<'_>,
     group: GroupId,
@@ -257,6 +289,7 @@ fn reply(resolved: ResolvedFetch, found: FetchedBatches) -> ReplyPieces {
     let fields = FetchReply {
         start_offset: found.start_offset.0,
         high_watermark: found.high_watermark.0,
+        last_stable_offset: Some(found.last_stable_offset.0),
         from_offset: resolved.from.0,
         freshness: resolved.freshness.into(),
         raft_group: resolved.group.0,

@@ -8,6 +8,6 @@ mod requests;
 
 pub(crate) use listing::list;
 pub(crate) use requests::{
-    commit_offsets, consumer_group_heartbeat, delete_consumer_group, delete_offsets, describe_consumer_group,
-    fetch_offsets, hold_heartbeat,
+    commit_offsets, commit_with, consumer_group_heartbeat, delete_consumer_group, delete_offsets,
+    describe_consumer_group, fetch_offsets, hold_heartbeat,
 };

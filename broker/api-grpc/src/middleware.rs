@@ -281,7 +281,7 @@ const SMALL_MESSAGES: [&str; 5] =
 
 /// The methods of `api.proto` and of gRPC's health and reflection services, each with its kind of work and required
 /// permission.
-const METHODS: [(&str, Work, RequiredPermission); 53] = [
+const METHODS: [(&str, Work, RequiredPermission); 61] = [
     ("Produce", Work::Produce, ByName),
     ("TraceProduce", Work::Produce, ByName),
     ("Fetch", Work::Fetch, ByName),
@@ -318,6 +318,14 @@ const METHODS: [(&str, Work, RequiredPermission); 53] = [
     ("FetchOffsets", Work::Groups, ByName),
     ("DeleteOffsets", Work::Alter, ByName),
     ("DeleteConsumerGroup", Work::Alter, ByName),
+    ("InitTransactions", Work::Produce, ByName),
+    ("CommitTransactionOffsets", Work::Groups, ByName),
+    ("EndTransaction", Work::Produce, ByName),
+    ("ListTransactions", Work::Describe, ByName),
+    ("DescribeTransaction", Work::Describe, ByName),
+    ("AbortTransaction", Work::Alter, ByName),
+    ("DescribeProducers", Work::Describe, ByName),
+    ("AbortPartitionTransaction", Work::Alter, OnCluster(Alter)),
     ("RegisterSchema", Work::Alter, ByName),
     ("CheckSchema", Work::Describe, ByName),
     ("GetSchema", Work::Describe, ByName),

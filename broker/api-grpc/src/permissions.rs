@@ -48,6 +48,15 @@ needs! {
     FetchOffsetsRequest(it): Describe [Resource::group(&it.group)], Describe topics(&it.partitions);
     DeleteOffsetsRequest(it): Delete [Resource::group(&it.group)], Read topics(&it.partitions);
     DeleteConsumerGroupRequest(it): Delete [Resource::group(&it.group)];
+    InitTransactionsRequest(it): Write [Resource::transactional_id(&it.transactional_id)];
+    CommitTransactionOffsetsRequest(it):
+        Write [Resource::transactional_id(&it.transactional_id)],
+        Read it.commit.iter().map(|commit| Resource::group(&commit.group)),
+        Read it.commit.iter().flat_map(|commit| &commit.offsets).map(|offset| Resource::topic(&offset.topic));
+    EndTransactionRequest(it): Write [Resource::transactional_id(&it.transactional_id)];
+    DescribeTransactionRequest(it): Describe [Resource::transactional_id(&it.transactional_id)];
+    AbortTransactionRequest(it): Write [Resource::transactional_id(&it.transactional_id)];
+    DescribeProducersRequest(it): Read [Resource::topic(&it.topic)];
     RegisterSchemaRequest(it): Write [subject_resource(&it.subject)], Describe references(it.schema.as_ref());
     CheckSchemaRequest(it): Describe [subject_resource(&it.subject)], Describe references(it.schema.as_ref());
     // A lookup by id is authorised after the schema has been found.

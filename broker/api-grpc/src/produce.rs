@@ -1,6 +1,8 @@
 //! The gRPC produce stream. Requests are validated and submitted to their partitions in order, and replies are sent in
 //! the order in which the requests complete.
 
+mod transactional;
+
 use super::errors::{self, PartitionName};
 use super::message_reader::MessageReader;
 use super::{Broker, find_topic, hosted_group};
@@ -29,6 +31,7 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio_stream::{Stream, StreamExt};
 use tonic::Status;
+use transactional::{Admissions, TransactionalAppend};
 
 /// Spawns the task that reads one produce stream, and returns the stream of replies.
 pub(crate) fn serve(broker: Arc<Broker>, context: Arc<RequestContext>, requests: MessageReader) -> Replies {
@@ -82,6 +85,7 @@ fn new_stream(broker: Arc<Broker>, context: Arc<RequestContext>) -> (ProduceRead
         refused,
         in_flight_requests: Arc::clone(&flight),
         in_flight_permits: places,
+        admissions: Admissions::default(),
         next_tag: 0,
         trace: None,
     };
@@ -115,6 +119,7 @@ struct ProduceReader {
     in_flight_requests: InFlightRequests,
     in_flight_permits: Arc<Semaphore>,
     flow: ProduceFlow,
+    admissions: Admissions,
     next_tag: u64,
     /// The trace to attach to the next request.
     trace: Option<Arc<Trace>>,
@@ -205,6 +210,10 @@ impl ProduceReader {
             .admission
             .require(&context, Operation::Write, Resource::topic(&request.topic))
             .map_err(errors::not_authorized)?;
+        if !request.transactional_id.is_empty() {
+            let id = Resource::transactional_id(&request.transactional_id);
+            broker.admission.require(&context, Operation::Write, id).map_err(errors::not_authorized)?;
+        }
         broker
             .admission
             .metered(
@@ -231,7 +240,15 @@ impl ProduceReader {
         throttled: Duration,
     ) -> Result<(), api::Error> {
         let durability = durability(request.durability)?;
-        let ProduceRequest { correlation_id, topic, partition, batch: bytes, timeout_ms, .. } = request;
+        let ProduceRequest {
+            correlation_id,
+            topic,
+            partition,
+            batch: bytes,
+            timeout_ms,
+            transactional_id,
+            ..
+        } = request;
         let named = PartitionName { topic: &topic, partition };
         let internal = || errors::internal_topic(named.topic, "only brokers can write to it");
         let missing = |missing| if is_internal(named.topic) { internal() } else { missing };
@@ -246,6 +263,7 @@ impl ProduceReader {
                 BatchRefusal::Undecided => errors::error(ErrorCode::Busy, SCHEMAS_UNDECIDED),
                 BatchRefusal::OverBudget => errors::error(ErrorCode::Busy, OVER_BUDGET),
             })?;
+        let transactional = transactional::producer(named, &info, &transactional_id)?;
         let share = self.flow.take(self.broker.clock.monotonic(), bytes.len() as u64).await;
         let kilobytes = u32::try_from(bytes.len().div_ceil(1024)).unwrap_or(u32::MAX).max(1);
         let permit = Arc::clone(&self.broker.budgets.produce).acquire_many_owned(kilobytes).await;
@@ -262,6 +280,13 @@ impl ProduceReader {
         let sink = ReplySink::Holding(Box::new(sink), Arc::new((permit, share)));
         let append =
             Append { group, bytes, info, durability, deadline, arrival, precondition: Precondition::None };
+        if let Some(producer) = transactional {
+            let batch =
+                TransactionalAppend { id: transactional_id, producer, topic: image, partition, append, sink };
+            self.spawn_admission(tag, batch);
+            return Ok(());
+        }
+        self.admissions.wait_for(group).await;
         partitions.append(writable, append, sink).await.map_err(|_| {
             self.in_flight_requests.lock().remove(&tag);
             errors::stopping()
@@ -378,6 +403,7 @@ mod tests {
             refused,
             in_flight_requests: Arc::clone(&flight),
             in_flight_permits: Arc::clone(&places),
+            admissions: Admissions::default(),
             next_tag: 1,
             trace: None,
         };

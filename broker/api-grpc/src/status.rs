@@ -3,11 +3,13 @@
 use super::errors::{self, PartitionName};
 use super::{Broker, find_group};
 use crate::limits;
+use crate::transaction_admin::open_transaction;
 use raftline_proto::api::{
     AdminReply, AlarmStatus, Condition, Dropped, Error, ErrorCode, FollowerStatus, NodeHealth,
     NodeStatusReply, NodeStatusRequest, PeerStatus, ReplicaStatus, Spent, TransferRequest,
 };
 use raftline_proto::ids::{GroupId, NodeId};
+use raftline_proto::time::Monotonic;
 use raftline_raft::types::Role;
 use raftline_services::health::TROUBLE_KEPT;
 use raftline_services::host;
@@ -130,7 +132,7 @@ fn replica(
     report: ReplicaReport,
 ) -> ReplicaStatus {
     let mut status = match report {
-        ReplicaReport::Open(description) => describe(*description),
+        ReplicaReport::Open(description) => describe(*description, broker.clock.monotonic()),
         ReplicaReport::Opening => status_without_details(group, "opening"),
         ReplicaReport::Stuck => status_without_details(group, "stuck"),
         ReplicaReport::Busy => status_without_details(group, "busy"),
@@ -159,7 +161,7 @@ fn status_without_details(group: GroupId, role: &str) -> ReplicaStatus {
     ReplicaStatus { group: group.0, role: role.to_owned(), ..ReplicaStatus::default() }
 }
 
-fn describe(description: ReplicaDescription) -> ReplicaStatus {
+fn describe(description: ReplicaDescription, now: Monotonic) -> ReplicaStatus {
     let role = match description.role {
         Role::Follower if description.is_joining => "joining",
         Role::Follower => "follower",
@@ -191,6 +193,10 @@ fn describe(description: ReplicaDescription) -> ReplicaStatus {
         start_offset: description.start_offset.0,
         high_watermark: description.high_watermark.0,
         end_offset: description.end_offset.0,
+        last_stable_offset: Some(description.last_stable_offset().0),
+        oldest_transaction: description
+            .oldest_transaction
+            .map(|open| open_transaction(open.producer, open.start.offset, now.since(open.since))),
         followers: followers.collect(),
         failure: description.failure.unwrap_or_default(),
         ..ReplicaStatus::default()

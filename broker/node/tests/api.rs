@@ -37,7 +37,7 @@ async fn fetch(client: &mut Client, topic: &str, from: From) -> FetchReply {
 }
 
 async fn list_offset(client: &mut Client, topic: &str, at: At) -> u64 {
-    let request = ListOffsetRequest { topic: topic.to_owned(), partition: 0, at: Some(at), consistency: 0 };
+    let request = ListOffsetRequest { topic: topic.to_owned(), partition: 0, at: Some(at), ..<_>::default() };
     let reply = client.list_offset(request).await.unwrap().into_inner();
     assert_eq!(reply.error, None);
     reply.offset

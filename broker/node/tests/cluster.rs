@@ -273,7 +273,7 @@ async fn any_broker_serves_every_consumer_group() {
         assert_eq!(listed.groups.iter().map(|group| group.group.clone()).collect::<Vec<_>>(), groups);
         coordinators.extend(listed.groups.iter().map(|group| group.coordinator_node));
         for (group, number) in groups.iter().zip(0..) {
-            let request = FetchOffsetsRequest { group: group.clone(), partitions: vec![] };
+            let request = FetchOffsetsRequest { group: group.clone(), ..FetchOffsetsRequest::default() };
             let fetched = client.fetch_offsets(request).await.unwrap().into_inner();
             assert_eq!((fetched.error, fetched.offsets[0].offset), (None, Some(number)));
             let request = DescribeConsumerGroupRequest { group: group.clone() };

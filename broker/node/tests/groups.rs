@@ -82,7 +82,7 @@ async fn commit(
 }
 
 async fn committed(client: &mut Client, partitions: Vec<TopicPartitions>) -> Vec<(u32, Option<u64>)> {
-    let request = FetchOffsetsRequest { group: "g".to_owned(), partitions };
+    let request = FetchOffsetsRequest { group: "g".to_owned(), partitions, require_stable: false };
     let reply = client.fetch_offsets(request).await.unwrap().into_inner();
     assert_eq!(reply.error, None);
     reply.offsets.into_iter().map(|offset| (offset.partition, offset.offset)).collect()

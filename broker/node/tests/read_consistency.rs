@@ -26,6 +26,7 @@ async fn end(client: &mut Client, consistency: Consistency) -> ListOffsetReply {
         partition: 0,
         at: Some(list_offset_request::At::End(true)),
         consistency: consistency.into(),
+        ..ListOffsetRequest::default()
     };
     client.list_offset(request).await.unwrap().into_inner()
 }

@@ -1,7 +1,8 @@
 //! Admin requests that read, commit, delete and reset the offsets of consumer groups.
 
 use super::groups::by_topic;
-use super::{Admin, Recipient};
+use super::{Admin, Recipient, TransactionOwner};
+use crate::config::Isolation;
 use crate::descriptions::CommittedOffset;
 use crate::error::{AdminError, ErrorCode, Refusal};
 use crate::limits::{OFFSET_LOOKUPS_MAX, OFFSETS_PER_REQUEST};
@@ -36,12 +37,12 @@ impl Admin {
         partitions: &[TopicPartition],
     ) -> Result<Vec<CommittedOffset>, AdminError> {
         let question = format!("get the committed offsets of group `{group}`");
-        let mut offsets = Vec::new();
+        let (mut offsets, require_stable) = (Vec::new(), self.isolation == Isolation::ReadCommitted);
         // An empty list requests all offsets at once.
         let parts = partitions.chunks(OFFSETS_PER_REQUEST).map(by_topic);
         let parts = if partitions.is_empty() { vec![Vec::new()] } else { parts.collect() };
         for partitions in parts {
-            let request = api::FetchOffsetsRequest { group: group.to_owned(), partitions };
+            let request = api::FetchOffsetsRequest { group: group.to_owned(), partitions, require_stable };
             let reply = self
                 .request(&question, Recipient::AnyBroker, |mut stub| {
                     let request = request.clone();
@@ -63,16 +64,17 @@ impl Admin {
         offsets: &BTreeMap<TopicPartition, Offset>,
     ) -> Result<(), AdminError> {
         let patience = self.cluster.config.request_timeout;
-        self.commit_as(patience, group, None, offsets, &BTreeMap::new()).await
+        self.commit_as(patience, group, None, None, offsets, &BTreeMap::new()).await
     }
 
     /// Commits offsets on behalf of `member`, which is a member id and epoch. With `None`, commits as a client outside
-    /// the group.
+    /// the group. With a `transaction`, the offsets take effect only if that transaction commits.
     pub(crate) async fn commit_as(
         &self,
         patience: Duration,
         group: &str,
         member: Option<(&str, i32)>,
+        transaction: Option<&TransactionOwner>,
         offsets: &BTreeMap<TopicPartition, Offset>,
         raft_groups: &BTreeMap<TopicPartition, u64>,
     ) -> Result<(), AdminError> {
@@ -96,12 +98,16 @@ impl Admin {
                 member_epoch,
                 offsets: offsets.to_vec(),
             };
-            let reply = self
-                .request_within(patience, &question, Recipient::AnyBroker, |mut stub| {
-                    let request = request.clone();
-                    async move { stub.commit_offsets(request).await }
-                })
-                .await?;
+            let reply = match transaction {
+                Some(owner) => self.commit_in_transaction(patience, &question, owner, request).await?,
+                None => {
+                    self.request_within(patience, &question, Recipient::AnyBroker, |mut stub| {
+                        let request = request.clone();
+                        async move { stub.commit_offsets(request).await }
+                    })
+                    .await?
+                }
+            };
             failures.extend(reply.failures);
         }
         none_failed(failures)
@@ -169,7 +175,7 @@ impl Admin {
         asked: Offset,
     ) -> Result<Vec<Offset>, AdminError> {
         let starts = self.list_offsets(partitions, StartAt::Start).await?;
-        let ends = self.list_offsets(partitions, StartAt::End).await?;
+        let ends = self.high_watermarks(partitions).await?;
         for ((partition, start), end) in partitions.iter().zip(starts).zip(ends) {
             if !(start..=end).contains(&asked) {
                 let message =
@@ -178,6 +184,14 @@ impl Admin {
             }
         }
         Ok(vec![asked; partitions.len()])
+    }
+
+    /// Returns each partition's high watermark, which is the highest valid position at any isolation level.
+    pub(crate) async fn high_watermarks(
+        &self,
+        partitions: &[TopicPartition],
+    ) -> Result<Vec<Offset>, AdminError> {
+        self.clone().with_isolation(Isolation::ReadUncommitted).list_offsets(partitions, StartAt::End).await
     }
 
     /// Looks up an offset in each partition, and returns the offsets in the same order.

@@ -137,6 +137,7 @@ impl Subscription {
             partition: self.partition.0,
             at: Some(api::list_offset_request::At::End(true)),
             consistency: 0,
+            isolation: self.config.isolation.convert().into(),
         };
         let reply = stub.list_offset(request).await.map_err(|status| self.handle_call_failure(&status))?;
         let reply = reply.into_inner();
@@ -172,6 +173,7 @@ impl Subscription {
             max_bytes: SUBSCRIPTION_MESSAGE_BYTES,
             max_wait_ms: 0,
             consistency: 0,
+            isolation: self.config.isolation.convert().into(),
         };
         let mut replies = match stub.subscribe(request).await {
             Ok(response) => response.into_inner(),

@@ -154,6 +154,10 @@ received! {
         leaderless_ms: Option<u64>,
         /// The last leader that this replica has seen since its broker started.
         last_leader_node: Option<u32>,
+        /// The offset below which every transaction has ended. Older brokers do not report it.
+        last_stable_offset: Option<u64>,
+        /// The open transaction that determines the last stable offset, if there is one.
+        oldest_transaction: Option<super::OpenTransaction>,
     }
 
     /// A follower's progress, as seen by the leader.

@@ -2,7 +2,7 @@
 //! a heartbeat can change the member epoch that a commit carries.
 
 use super::Positions;
-use crate::admin::{Admin, by_topic, flatten_partitions};
+use crate::admin::{Admin, TransactionOwner, by_topic, flatten_partitions};
 use crate::clock;
 use crate::config::{Assignor, GroupConsumerConfig};
 use crate::error::{AdminError, CommitError, ErrorCode, Refusal};
@@ -41,8 +41,13 @@ pub(super) enum MembershipUpdate {
 pub(super) enum MemberCommand {
     /// Reports the partitions that the consumer owns after applying the update numbered `round`.
     ReportOwned { round: u64, partitions: BTreeSet<TopicPartition> },
-    /// Commits these offsets.
-    Commit { offsets: Positions, raft_groups: RaftGroups, done: oneshot::Sender<Result<(), CommitError>> },
+    /// Commits these offsets, within a transaction if one is given.
+    Commit {
+        offsets: Positions,
+        raft_groups: RaftGroups,
+        transaction: Option<TransactionOwner>,
+        done: oneshot::Sender<Result<(), CommitError>>,
+    },
 }
 
 /// The member's state in the join protocol.
@@ -144,9 +149,12 @@ impl Membership {
                             next_beat = clock::monotonic();
                         }
                     }
-                    Some(MemberCommand::Commit { offsets, raft_groups, done }) => {
-                        let committed = self.commit(&offsets, &raft_groups).await;
-                        self.report(&offsets, &committed);
+                    Some(MemberCommand::Commit { offsets, raft_groups, transaction, done }) => {
+                        let committed = self.commit(&offsets, &raft_groups, transaction.as_ref()).await;
+                        // A transaction's offsets are not committed yet, and it reports its own errors.
+                        if transaction.is_none() {
+                            self.report(&offsets, &committed);
+                        }
                         // The handle may have stopped waiting for the result.
                         let _ = done.send(committed);
                     }
@@ -318,10 +326,17 @@ impl Membership {
         self.updates.send_replace(MembershipUpdate::Lost { round: self.round });
     }
 
-    async fn commit(&mut self, offsets: &Positions, raft_groups: &RaftGroups) -> Result<(), CommitError> {
+    async fn commit(
+        &mut self,
+        offsets: &Positions,
+        raft_groups: &RaftGroups,
+        transaction: Option<&TransactionOwner>,
+    ) -> Result<(), CommitError> {
         let not_a_member = || CommitError::NotAMember { group: self.group.clone() };
         let MemberState::Joined { epoch } = self.state else { return Err(not_a_member()) };
-        let Err(error) = self.try_commit(epoch, offsets, raft_groups).await else { return Ok(()) };
+        let Err(error) = self.try_commit(epoch, offsets, raft_groups, transaction).await else {
+            return Ok(());
+        };
         match error.code() {
             Some(ErrorCode::StaleMemberEpoch) => {
                 // The response with the new epoch was lost. Another heartbeat returns it again.
@@ -329,7 +344,7 @@ impl Membership {
                 let MemberState::Joined { epoch } = self.state else {
                     return Err(CommitError::NotAMember { group: self.group.clone() });
                 };
-                Ok(self.try_commit(epoch, offsets, raft_groups).await?)
+                Ok(self.try_commit(epoch, offsets, raft_groups, transaction).await?)
             }
             Some(ErrorCode::UnknownMember | ErrorCode::FencedMemberEpoch) => {
                 let error = not_a_member();
@@ -345,9 +360,12 @@ impl Membership {
         epoch: i32,
         offsets: &Positions,
         raft_groups: &RaftGroups,
+        transaction: Option<&TransactionOwner>,
     ) -> Result<(), AdminError> {
         let member = Some((self.member_id.as_str(), epoch));
-        self.admin.commit_as(GROUP_REQUEST_TIMEOUT, &self.group, member, offsets, raft_groups).await
+        self.admin
+            .commit_as(GROUP_REQUEST_TIMEOUT, &self.group, member, transaction, offsets, raft_groups)
+            .await
     }
 
     async fn leave(self) {

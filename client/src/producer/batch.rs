@@ -17,6 +17,8 @@ use raftline_proto::time::Timestamp;
 pub(crate) struct ProducerIdentity {
     pub(crate) id: ProducerId,
     pub(crate) epoch: u16,
+    /// Whether the epoch belongs to one transaction, so that its batches are transactional.
+    pub(crate) is_transactional: bool,
 }
 
 impl ProducerIdentity {
@@ -27,7 +29,7 @@ impl ProducerIdentity {
         let epoch = u16::try_from(reply.producer_epoch).map_err(|_| {
             format!("the broker returned producer epoch {}, which is out of range", reply.producer_epoch)
         })?;
-        Ok(Self { id: ProducerId(reply.producer_id), epoch })
+        Ok(Self { id: ProducerId(reply.producer_id), epoch, is_transactional: false })
     }
 }
 
@@ -137,6 +139,9 @@ impl SealedBatch {
         let mut builder = gathered.unwrap_or_else(|| to_builder(&self.bytes, self.compression));
         builder.set_level(self.level);
         builder.set_producer(ProducerBatch { id: identity.id, epoch: identity.epoch, base_sequence });
+        if identity.is_transactional {
+            builder.set_transactional();
+        }
         self.identity = Some(identity);
         self.bytes = builder.build();
     }
@@ -176,7 +181,7 @@ mod tests {
             assert_eq!(i64::from(index), number);
         }
         let mut sealed = open.close();
-        let identity = |id| ProducerIdentity { id: ProducerId(id), epoch: 0 };
+        let identity = |id| ProducerIdentity { id: ProducerId(id), epoch: 0, is_transactional: false };
         sealed.stamp(identity(1), 10);
         let first = BatchView::open(&sealed.bytes()).expect("valid");
         sealed.unstamp();

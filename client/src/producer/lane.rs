@@ -13,6 +13,7 @@
 //!    a new producer id and sequence number. A batch that may be in the log (an attempt got no response) keeps its id
 //!    and number, and fails with an unknown outcome if the broker rejects it. It is never sent under a second producer
 //!    id, which could store it twice.
+//! 5. A transaction has one producer id and epoch. After a permanent failure, its later batches therefore fail too.
 
 use super::batch::{ProducerIdentity, SealedBatch};
 use super::ticket::{BatchDelivery, Settler};
@@ -229,6 +230,8 @@ impl Lane {
         };
         self.unsettled[position].last_failure = refusal.to_string();
         self.recovering = true;
+        let is_transactional =
+            self.unsettled[position].sealed.identity().is_some_and(|it| it.is_transactional);
         match refusal.code {
             ErrorCode::NotLeader | ErrorCode::NotCoordinator | ErrorCode::UnknownTopicOrPartition => {
                 self.unsettled[position].state = SendState::Waiting;
@@ -245,6 +248,10 @@ impl Lane {
             ErrorCode::LeadershipLost | ErrorCode::TimedOut | ErrorCode::StorageError => {
                 self.handle_unknown_outcome(position);
                 RetryAction::Refresh
+            }
+            ErrorCode::ProducerFenced if is_transactional => {
+                self.fail_as_rejected(position, refusal);
+                RetryAction::Continue
             }
             ErrorCode::OutOfOrderSequence | ErrorCode::ProducerFenced => self.out_of_order(position),
             _ => {
@@ -320,6 +327,16 @@ impl Lane {
         while self.wants_identity() && !self.is_empty() {
             self.fail_as_rejected(0, refusal.clone());
         }
+    }
+
+    /// Ends the partition's part in a transaction: fails the pending batches, and discards the producer id.
+    pub(crate) fn end_transaction(&mut self, refusal: &Refusal) {
+        while let Some(batch) = self.unsettled.front_mut() {
+            batch.may_be_stored |= batch.state != SendState::Waiting;
+            batch.last_failure.clone_from(&refusal.message);
+            self.fail_as_rejected(0, refusal.clone());
+        }
+        self.identity = None;
     }
 
     fn fail_as_rejected(&mut self, position: usize, refusal: Refusal) {

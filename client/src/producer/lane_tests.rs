@@ -58,7 +58,11 @@ impl Fixture {
     fn send_all(&mut self) -> String {
         if self.lane.wants_identity() {
             self.identities += 1;
-            self.lane.set_identity(ProducerIdentity { id: ProducerId(self.identities), epoch: 0 });
+            self.lane.set_identity(ProducerIdentity {
+                id: ProducerId(self.identities),
+                epoch: 0,
+                is_transactional: false,
+            });
         }
         let mut sent = Vec::new();
         while let Some(outgoing) = self.lane.send_next(STREAM, self.now) {

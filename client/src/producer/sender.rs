@@ -1,20 +1,22 @@
 //! The producer's background task. It drains the record queues, finds leaders, and manages the gRPC streams. It passes
 //! each response to the partition's `Lane`, which implements the rules for ordering and retries.
 
+mod stall_checks;
+
 use super::Shared;
 use super::backlog::{Backlog, RECHECK_INTERVAL, Request};
 use super::batch::ProducerIdentity;
 use super::lane::{Lane, LaneConfig, Outgoing, RetryAction, StreamId};
 use super::producer_id::fetch_producer_id;
 use super::queue::Queue;
-use super::stalls::{STALL, Stalls};
+use super::stalls::Stalls;
 use super::stream;
 use super::ticket::{BatchDelivery, Ticket};
 use crate::clock;
 use crate::cluster::{Backoff, Cluster, NO_LEADER, View, refusal, time_left};
 use crate::config::Idempotence;
 use crate::connection::Purpose;
-use crate::error::Attempts;
+use crate::error::{Attempts, ErrorCode, Refusal};
 use crate::wire::Convert;
 use raftline_proto::api;
 use raftline_proto::ids::{NodeId, Offset, Term};
@@ -44,9 +46,11 @@ pub(crate) enum Event {
     Refreshed(Result<Arc<View>, Attempts>),
     Identified(ProducerIdentity),
     /// The producer id was denied, because this client may not write to any topic.
-    IdentityDenied(crate::error::Refusal),
+    IdentityDenied(Refusal),
     /// A flush: stop filling the current batches, and return a future for the result of every pending batch.
     Flush(oneshot::Sender<Vec<Ticket>>),
+    /// The end of a transaction: fail the pending batches, send nothing until the next `Identified`, and confirm.
+    EndTransaction(oneshot::Sender<()>),
     /// The last clone of the `Producer` was dropped. The task ends once no batch is pending.
     Close,
 }
@@ -183,6 +187,11 @@ impl Sender {
                 // The flush may have been cancelled.
                 let _ = reply.send(tickets);
             }
+            Event::EndTransaction(done) => {
+                self.end_transaction();
+                // The caller may have been cancelled.
+                let _ = done.send(());
+            }
             Event::Close => self.closing = true,
         }
     }
@@ -263,8 +272,8 @@ impl Sender {
             None => {
                 let advice = entry.lane.refused(
                     number,
-                    crate::Refusal {
-                        code: crate::ErrorCode::StorageError,
+                    Refusal {
+                        code: ErrorCode::StorageError,
                         message: "the broker's produce response has neither a result nor an error".into(),
                     },
                 );
@@ -344,6 +353,17 @@ impl Sender {
             tickets.extend(self.lanes[index].lane.watch());
         }
         tickets
+    }
+
+    fn end_transaction(&mut self) {
+        self.adopt_queues();
+        self.identity = None;
+        let (now, refusal) = (clock::monotonic(), transaction_refusal("the transaction was aborted"));
+        for index in 0..self.lanes.len() {
+            self.lanes[index].queue.close_open();
+            self.take_queued(index, now);
+            self.lanes[index].lane.end_transaction(&refusal);
+        }
     }
 
     fn fire_timers(&mut self) {
@@ -427,6 +447,11 @@ impl Sender {
                 self.lanes[index].identity = Some(identity);
                 self.lanes[index].lane.set_identity(identity);
             }
+            None if self.identity.is_some_and(|identity| identity.is_transactional) => {
+                let refusal =
+                    transaction_refusal("an earlier batch of the transaction failed: abort the transaction");
+                self.lanes[index].lane.deny_identity(&refusal);
+            }
             None => self.ask_identity(),
         }
     }
@@ -492,57 +517,10 @@ impl Sender {
             timeout_ms: u32::try_from(timeout.as_millis())
                 .unwrap_or(u32::MAX)
                 .clamp(1, BROKER_TIMEOUT_MS_MAX),
+            transactional_id: self.shared.transactional_id.clone().unwrap_or_default(),
         };
         // If the stream has just ended, its `StreamDown` event will trigger the retry.
         let _ = self.streams[&node].requests.send(request);
-    }
-
-    /// Checks whether an unresponsive broker has lost a partition's leadership, and if so sends the partition's batches
-    /// to the new leader.
-    fn check_stall(&mut self, index: usize, now: Instant) {
-        let Some((node, since)) = self.silent_since(index) else {
-            self.lanes[index].stall_check_at = None;
-            return;
-        };
-        let entry = &mut self.lanes[index];
-        if now < since + STALL {
-            entry.stall_check_at = Some(since + STALL);
-            return;
-        }
-        let view = self.cluster.view();
-        let leader = view.leader(&entry.queue.topic, entry.queue.partition.0).map(|(leader, _)| leader);
-        if let (Some(leader), Some((id, _))) =
-            (leader.filter(|leader| *leader != node), entry.lane.unanswered_since())
-        {
-            let reason = format!("broker {node} did not answer, and broker {leader} is now the leader");
-            entry.lane.stream_lost(id, &reason);
-            entry.stall_check_at = None;
-            self.in_flight.remove_lane(index);
-            return;
-        }
-        if entry.stall_check_at.is_none_or(|at| at <= now) {
-            entry.stall_check_at = Some(now + STALL / 2);
-            if self.stalls.take_refresh(node, now) {
-                self.refresh();
-            }
-        }
-    }
-
-    /// Returns the broker that this partition is waiting for, either to respond or to accept a connection, and the time
-    /// since which it has waited.
-    fn silent_since(&self, index: usize) -> Option<(NodeId, Instant)> {
-        let entry = &self.lanes[index];
-        if self.shared.config.idempotence == Idempotence::Off || entry.lane.is_empty() {
-            return None;
-        }
-        if let Some((id, since)) = entry.lane.unanswered_since() {
-            let (node, _) = self.streams.iter().find(|(_, stream)| stream.id == id)?;
-            return Some((*node, since));
-        }
-        let view = self.cluster.view();
-        let (leader, _) = view.leader(&entry.queue.topic, entry.queue.partition.0)?;
-        let stream = self.streams.get(&leader).filter(|stream| !stream.up)?;
-        Some((leader, stream.dialled_at))
     }
 
     fn set_timer(&mut self, index: usize, gathering_since: Option<Instant>, now: Instant) {
@@ -577,7 +555,8 @@ impl Sender {
     }
 
     fn ask_identity(&mut self) {
-        if std::mem::replace(&mut self.identifying, true) {
+        // A transactional producer gets its identity when a transaction begins.
+        if self.shared.transactional_id.is_some() || std::mem::replace(&mut self.identifying, true) {
             return;
         }
         tokio::spawn(fetch_producer_id(self.cluster.clone(), self.answers.clone()));
@@ -591,6 +570,10 @@ impl Sender {
 
 /// The largest timeout that a produce request gives the broker for replicating the batch to a majority.
 const BROKER_TIMEOUT_MS_MAX: u32 = 30_000;
+
+fn transaction_refusal(message: &str) -> Refusal {
+    Refusal { code: ErrorCode::InvalidTransactionState, message: message.to_owned() }
+}
 
 async fn sleep_until(at: Option<Instant>) {
     match at {

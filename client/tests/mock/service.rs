@@ -183,6 +183,50 @@ impl Broker for Node {
         Err(Status::unimplemented("not in the mock"))
     }
 
+    async fn init_transactions(&self, _: Request<InitTransactionsRequest>) -> Answer<TransactionReply> {
+        Err(Status::unimplemented("not in the mock"))
+    }
+
+    async fn commit_transaction_offsets(
+        &self,
+        _: Request<CommitTransactionOffsetsRequest>,
+    ) -> Answer<CommitOffsetsReply> {
+        Err(Status::unimplemented("not in the mock"))
+    }
+
+    async fn end_transaction(&self, _: Request<EndTransactionRequest>) -> Answer<TransactionReply> {
+        Err(Status::unimplemented("not in the mock"))
+    }
+
+    async fn list_transactions(&self, _: Request<ListTransactionsRequest>) -> Answer<ListTransactionsReply> {
+        Err(Status::unimplemented("not in the mock"))
+    }
+
+    async fn describe_transaction(
+        &self,
+        _: Request<DescribeTransactionRequest>,
+    ) -> Answer<DescribeTransactionReply> {
+        Err(Status::unimplemented("not in the mock"))
+    }
+
+    async fn abort_transaction(&self, _: Request<AbortTransactionRequest>) -> Answer<AdminReply> {
+        Err(Status::unimplemented("not in the mock"))
+    }
+
+    async fn describe_producers(
+        &self,
+        _: Request<DescribeProducersRequest>,
+    ) -> Answer<DescribeProducersReply> {
+        Err(Status::unimplemented("not in the mock"))
+    }
+
+    async fn abort_partition_transaction(
+        &self,
+        _: Request<AbortPartitionTransactionRequest>,
+    ) -> Answer<AdminReply> {
+        Err(Status::unimplemented("not in the mock"))
+    }
+
     async fn delete_records(&self, _: Request<DeleteRecordsRequest>) -> Answer<DeleteRecordsReply> {
         Err(Status::unimplemented("not in the mock"))
     }

@@ -26,7 +26,7 @@ pub(super) fn refusal(group: &str, found: &GroupError) -> Error {
             ),
         ),
         GroupError::GroupIdNotFound => not_found(&group),
-        GroupError::InvalidTxnState => error(ErrorCode::InvalidRequest, found.message().to_owned()),
+        GroupError::InvalidTxnState => error(ErrorCode::InvalidTransactionState, found.message().to_owned()),
         GroupError::UnknownTopicOrPartition => error(
             ErrorCode::UnknownTopicOrPartition,
             "there is no such partition: `raftline topic describe` lists the partitions".to_owned(),

@@ -7,9 +7,9 @@ use crate::limits::HEARTBEAT_HOLD_MAX;
 use raftline_machines::consumer_groups::limits::NAME_BYTES_MAX;
 use raftline_machines::consumer_groups::record::Assignment;
 use raftline_machines::consumer_groups::types::{
-    ClassicDescription, ClassicMemberDescription, CommitOffset, ConsumerDescription, ConsumerHeartbeat,
-    ConsumerMemberDescription, FetchedOffset, GroupError, GroupListing, GroupRequest, GroupResponse,
-    GroupType, OffsetCommit, OffsetDelete, OffsetFetch, PartitionOutcome, TopicPartition,
+    Answer, ClassicDescription, ClassicMemberDescription, CommitOffset, ConsumerDescription,
+    ConsumerHeartbeat, ConsumerMemberDescription, FetchedOffset, GroupError, GroupListing, GroupRequest,
+    GroupResponse, GroupType, OffsetCommit, OffsetDelete, OffsetFetch, PartitionOutcome, TopicPartition,
 };
 use raftline_proto::api::{
     AdminReply, CommitOffsetsReply, CommitOffsetsRequest, CommittedOffset, ConsumerGroupHeartbeatReply,
@@ -31,11 +31,7 @@ async fn ask(
     context: &RequestContext,
     request: GroupRequest,
 ) -> Result<CoordinatorAnswer, Error> {
-    let size = request.group().map_or(0, str::len);
-    if size == 0 || size > NAME_BYTES_MAX {
-        let text = format!("a group name must have 1 to {NAME_BYTES_MAX} bytes, but this one has {size}");
-        return Err(errors::error(ErrorCode::InvalidRequest, text));
-    }
+    check_name(request.group().unwrap_or_default())?;
     let change = changes::of_group(&request);
     let outcome = |asked: &Result<CoordinatorAnswer, _>| {
         asked.as_ref().map_or(changes::command_outcome(asked), |it| changes::outcome(&it.answer))
@@ -47,6 +43,15 @@ async fn ask(
     )
     .await
     .map_err(errors::rejection)
+}
+
+fn check_name(group: &str) -> Result<(), Error> {
+    let size = group.len();
+    if size == 0 || size > NAME_BYTES_MAX {
+        let text = format!("a group name must have 1 to {NAME_BYTES_MAX} bytes, but this one has {size}");
+        return Err(errors::error(ErrorCode::InvalidRequest, text));
+    }
+    Ok(())
 }
 
 pub(crate) async fn describe_consumer_group(
@@ -201,7 +206,20 @@ pub(crate) async fn commit_offsets(
     context: &RequestContext,
     request: CommitOffsetsRequest,
 ) -> Result<CommitOffsetsReply, Error> {
+    let submit =
+        |commit| async { Ok(ask(broker, context, GroupRequest::OffsetCommit(commit)).await?.answer) };
+    commit_with(broker, context, request, submit).await
+}
+
+/// Validates a commit, passes it to the group's coordinator through `submit`, and converts the answer.
+pub(crate) async fn commit_with<F: Future<Output = Result<Answer, Error>>>(
+    broker: &Broker,
+    context: &RequestContext,
+    request: CommitOffsetsRequest,
+    submit: impl FnOnce(OffsetCommit) -> F,
+) -> Result<CommitOffsetsReply, Error> {
     let group = request.group;
+    check_name(&group)?;
     let from_outside = request.member_id.is_empty();
     let mut offsets = Vec::with_capacity(request.offsets.len());
     let (stale, current): (Vec<_>, Vec<_>) =
@@ -237,7 +255,7 @@ pub(crate) async fn commit_offsets(
         generation: if from_outside { NOT_A_MEMBER } else { request.member_epoch },
         offsets,
     };
-    match ask(broker, context, GroupRequest::OffsetCommit(commit)).await?.answer {
+    match submit(commit).await? {
         Ok(GroupResponse::Partitions(outcomes)) => Ok(CommitOffsetsReply {
             failures: stale.chain(failures(&group, outcomes)).collect(),
             error: None,
@@ -268,11 +286,14 @@ pub(crate) async fn fetch_offsets(
         member_id: None,
         member_epoch: NOT_A_MEMBER,
         partitions,
-        require_stable: false,
+        require_stable: request.require_stable,
     };
     match ask(broker, context, GroupRequest::OffsetFetch(fetch)).await?.answer {
         Ok(GroupResponse::Offsets(mut offsets)) => {
             offsets.retain(|found| broker.admission.may_see_topic(context, &found.topic_partition.topic));
+            if let Some(unstable) = offsets.iter().find(|found| found.is_unstable) {
+                return Err(unstable_offset(&group, &unstable.topic_partition));
+            }
             let offset = |found: FetchedOffset| CommittedOffset {
                 partition: unsigned(found.topic_partition.partition),
                 topic: found.topic_partition.topic,
@@ -284,6 +305,15 @@ pub(crate) async fn fetch_offsets(
         }
         other => Err(failed(&group, other)),
     }
+}
+
+fn unstable_offset(group: &str, TopicPartition { topic, partition }: &TopicPartition) -> Error {
+    let (group, topic) = (errors::display_name(group), errors::display_name(topic));
+    let text = format!(
+        "an open transaction may still change the offset of group `{group}` in {topic}/{partition}: try again \
+         after that transaction has ended or timed out"
+    );
+    errors::error(ErrorCode::Busy, text)
 }
 
 pub(crate) async fn delete_offsets(

@@ -1,0 +1,86 @@
+//! The errors of transactions.
+
+use crate::clock::format_duration;
+use crate::error::{AdminError, CommitError, DeliveryError, ErrorCode, GroupConsumeError, SendError};
+use std::time::Duration;
+
+/// An error from a [`TransactionalProducer`](crate::TransactionalProducer) or a [`Pipeline`](crate::Pipeline). Only
+/// `Fenced` makes the producer unusable.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum TransactionError {
+    /// Another producer has taken over the transactional id, and has aborted this producer's open transaction.
+    #[error(
+        "this producer is fenced, because another producer has taken over transactional id {transactional_id:?}: \
+         stop this producer, or give each producer its own id"
+    )]
+    Fenced { transactional_id: String },
+    /// The brokers aborted the transaction, because it exceeded its timeout or because an operator asked them to.
+    #[error(
+        "the transaction was aborted, because it exceeded its timeout of {} or an operator aborted it: repeat it in \
+         a new transaction",
+        format_duration(*timeout)
+    )]
+    TimedOut {
+        /// The value of [`TransactionConfig::timeout`](crate::TransactionConfig::timeout).
+        timeout: Duration,
+    },
+    /// A part of the transaction failed, so it cannot commit. Abort or drop it.
+    #[error("the transaction must be aborted: {0}")]
+    MustAbort(AbortCause),
+    /// The transaction was aborted instead of committed.
+    #[error("the transaction was aborted instead of committed: {0}")]
+    Aborted(AbortCause),
+    /// The commit got no definite answer. The transaction is either committed in all its partitions, or is aborted in
+    /// all of them before the next one begins.
+    #[error(
+        "whether the transaction was committed is unknown, so repeating it could duplicate its records. Cause: \
+         {last_failure}"
+    )]
+    OutcomeUnknown {
+        /// Why the last attempt failed.
+        last_failure: String,
+    },
+    /// The coordinator rejected a request to initialise the producer or to abort, or did not answer in time.
+    #[error(transparent)]
+    Request(AdminError),
+    /// A pipeline's consumer failed.
+    #[error(transparent)]
+    Consume(#[from] GroupConsumeError),
+}
+
+/// The first failure within a transaction.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum AbortCause {
+    /// A record could not be queued.
+    #[error(transparent)]
+    Send(SendError),
+    /// A record was not acknowledged.
+    #[error(transparent)]
+    Delivery(DeliveryError),
+    /// Offsets could not be added.
+    #[error(transparent)]
+    Offsets(CommitError),
+    /// A call that adds offsets was cancelled.
+    #[error("a call that adds offsets to the transaction was cancelled")]
+    Cancelled,
+    /// The coordinator rejected the commit, or no attempt reached it.
+    #[error(transparent)]
+    Commit(AdminError),
+}
+
+impl AbortCause {
+    /// Returns whether a broker reported that the producer's epoch is outdated.
+    pub(super) fn is_fencing(&self) -> bool {
+        match self {
+            Self::Delivery(DeliveryError::Refused { refusal, .. }) => {
+                refusal.code == ErrorCode::ProducerFenced
+            }
+            Self::Offsets(CommitError::Failed(error)) | Self::Commit(error) => {
+                error.code() == Some(ErrorCode::ProducerFenced)
+            }
+            Self::Send(_) | Self::Delivery(_) | Self::Offsets(_) | Self::Cancelled => false,
+        }
+    }
+}
