@@ -128,7 +128,7 @@ function partitions(signal, name) {
     const hint = leader === preferred ? "" : ` Broker ${preferred} is the preferred leader, and may take over again.`;
     outcome.textContent = `Partition ${partition} was handed over to broker ${leader}.${hint}`;
   }
-  function cells({ partition, leader, term, start, end, replicas }, told) {
+  function cells({ partition, leader, term, start, end, stable, replicas }, told) {
     const led = replicas.find((it) => it.node === leader)?.log;
     const onclick = () => transfer(partition);
     const handOver =
@@ -143,6 +143,7 @@ function partitions(signal, name) {
       replicas.map((it) => replica(it, led)),
       count(start),
       count(end),
+      count(stable),
       bytes(led?.bytes),
       handOver,
     ];
@@ -155,6 +156,7 @@ function partitions(signal, name) {
     "Replicas (last durable entry)",
     "Log start offset",
     "End offset",
+    "Last stable offset",
     "Size",
     "Leadership",
   ];

@@ -12,6 +12,7 @@ export function records(signal, name) {
   const fields = [
     field("Partition", element("input", { name: "partition", type: "number", min: 0, placeholder: "all" })),
     field("Key contains", element("input", { name: "filter" })),
+    field("Transactions", choice("transactions", ["all", "committed"])),
     field("Value format", choice("format", ["auto", "text", "json", "hex"])),
   ];
   const small = (encoded) => (encoded == null ? null : readable(fromBase64(encoded)));
@@ -104,8 +105,9 @@ function browser(signal, name, fields, headings, cells) {
   }
 
   function begin(values) {
-    const { partition, filter, from, offset, moment } = (options = values);
-    query = { name, partition, filter, from, number: from === "time" ? Math.max(0, Date.parse(`${moment}Z`)) : offset };
+    const { partition, filter, transactions, from, offset, moment } = (options = values);
+    const number = from === "time" ? Math.max(0, Date.parse(`${moment}Z`)) : offset;
+    query = { name, partition, filter, transactions, from, number };
     body.replaceChildren();
     return goOn(from === "end" || follow.ariaPressed === "true");
   }

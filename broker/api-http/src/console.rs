@@ -89,6 +89,8 @@ struct ViewQuery {
     number: Option<u64>,
     /// The position at which to continue reading records, from an earlier response.
     cursor: String,
+    /// The records of transactions to read: `all` or `committed`. The default is all.
+    transactions: String,
 }
 
 /// The content of a console page: one line of JSON, or an error.

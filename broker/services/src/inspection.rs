@@ -25,6 +25,7 @@ use raftline_engine::view::NodeView;
 use raftline_executor::payload::OutReply;
 use raftline_identity::Identity;
 use raftline_proto::ids::{GroupId, NodeId, PartitionIndex};
+use raftline_proto::transactions::Isolation;
 use raftline_shard::types::Event;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -33,11 +34,23 @@ use std::sync::Arc;
 use tokio::task::JoinSet;
 
 /// The state of a replica's log. `last`, `commit` and `durable` are entry indexes; `start` and `end` are offsets.
+/// `stable` is the last stable offset, which older brokers omit.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum ReplicaLogState {
-    Open { term: u64, last: u64, commit: u64, durable: u64, start: u64, end: u64, bytes: u64 },
-    Closed { closed: String },
+    Open {
+        term: u64,
+        last: u64,
+        commit: u64,
+        durable: u64,
+        start: u64,
+        end: u64,
+        stable: Option<u64>,
+        bytes: u64,
+    },
+    Closed {
+        closed: String,
+    },
 }
 
 /// The service that answers queries about this broker's state, and sends such queries to any broker.
@@ -122,8 +135,10 @@ impl Inspection {
             Inquiry::Broker => (json_text(&self.own_report()), Vec::new()),
             Inquiry::EtcdUrl => (json_text(&self.etcd_url), Vec::new()),
             Inquiry::Replicas(groups) => (json_text(&self.own_replicas(groups).await), Vec::new()),
-            Inquiry::Excerpts { places, records_max } => {
-                let (excerpts, batches) = self.own_excerpts(&places, records_max).await;
+            Inquiry::Excerpts { places, records_max, only_committed } => {
+                let isolation =
+                    if only_committed { Isolation::ReadCommitted } else { Isolation::ReadUncommitted };
+                let (excerpts, batches) = self.own_excerpts(&places, records_max, isolation).await;
                 (json_text(&excerpts), batches)
             }
             Inquiry::Scrub { group, assignment } => {
@@ -157,6 +172,7 @@ impl Inspection {
                         durable: it.durable.0,
                         start: it.start_offset.0,
                         end: it.high_watermark.0,
+                        stable: Some(it.last_stable_offset().0),
                         bytes: log_bytes,
                     })
                 }

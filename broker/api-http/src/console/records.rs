@@ -28,6 +28,7 @@ struct PartitionScan {
     group: u64,
     from: BrowseFrom,
     filter: String,
+    only_committed: bool,
     records_max: usize,
     bytes_left: usize,
     /// The first offset that has not been scanned.
@@ -61,6 +62,11 @@ pub(super) async fn records(viewer: &Viewer, query: &mut ViewQuery) -> ViewResul
         .enumerate()
         .filter(|(index, _)| query.partition.is_none_or(|it| it == *index))
         .collect();
+    let only_committed = match &*query.transactions {
+        "" | "all" => false,
+        "committed" => true,
+        _ => return Err(HttpError::malformed("the parameter `transactions` must be all or committed")),
+    };
     let (mut rows, mut remarks, mut is_at_end) = (Vec::new(), Vec::new(), true);
     if chosen.len() > BROWSED_PARTITIONS_MAX {
         chosen.truncate(BROWSED_PARTITIONS_MAX);
@@ -97,6 +103,7 @@ pub(super) async fn records(viewer: &Viewer, query: &mut ViewQuery) -> ViewResul
                 group: record.group.0,
                 from,
                 filter: query.filter.clone(),
+                only_committed,
                 records_max,
                 bytes_left,
                 next: if let Some(BrowseFrom::Offset(next)) = cursor.get(&record.group.0) {
@@ -191,6 +198,7 @@ async fn scan_first(
     let inquiry = Inquiry::Excerpts {
         places: scans.iter().map(|scan| (scan.group, scan.from)).collect(),
         records_max: if scans[0].filter.is_empty() { scans[0].records_max as u64 } else { u64::MAX },
+        only_committed: scans[0].only_committed,
     };
     let (excerpts, batches): (Vec<Result<Excerpt, String>>, _) =
         viewer.broker.inspection.inquire(leader.ok_or("the partition has no leader")?, inquiry).await?;

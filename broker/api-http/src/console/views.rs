@@ -22,6 +22,8 @@ struct PartitionRow<'a> {
     term: Option<u64>,
     start: Option<u64>,
     end: Option<u64>,
+    /// The last stable offset.
+    stable: Option<u64>,
     replicas: Vec<ReplicaCell<'a>>,
 }
 
@@ -82,9 +84,9 @@ pub(super) async fn partitions(viewer: &Viewer, query: &ViewQuery) -> ViewResult
             witness: record.witnesses().contains(&node),
             log: log(node).filter(|_| sees_logs),
         });
-        let (start, end) = match leader.and_then(log) {
-            Some(ReplicaLogState::Open { start, end, .. }) => (Some(*start), Some(*end)),
-            Some(ReplicaLogState::Closed { .. }) | None => (None, None),
+        let (start, end, stable) = match leader.and_then(log) {
+            Some(ReplicaLogState::Open { start, end, stable, .. }) => (Some(*start), Some(*end), *stable),
+            Some(ReplicaLogState::Closed { .. }) | None => (None, None, None),
         };
         let term = broker.view.leader(record.group).map(|it| it.term.0);
         PartitionRow {
@@ -93,6 +95,7 @@ pub(super) async fn partitions(viewer: &Viewer, query: &ViewQuery) -> ViewResult
             term,
             start,
             end,
+            stable,
             replicas: replicas.collect(),
         }
     });

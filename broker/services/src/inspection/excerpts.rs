@@ -30,15 +30,21 @@ impl Inspection {
         &self,
         places: &[(u64, BrowseFrom)],
         records_max: u64,
+        isolation: Isolation,
     ) -> (Vec<Result<Excerpt, String>>, Vec<Bytes>) {
         let groups: Vec<_> = places.iter().take(EXCERPTS_MAX).map(|(group, _)| GroupId(*group)).collect();
         let peek = |query| self.partitions.peek_offsets(&groups, query);
-        let (starts, ends) = tokio::join!(peek(OffsetQuery::Earliest), peek(OffsetQuery::Latest));
+        let end = match isolation {
+            Isolation::ReadUncommitted => OffsetQuery::Latest,
+            Isolation::ReadCommitted => OffsetQuery::LastStable,
+        };
+        let (starts, ends) = tokio::join!(peek(OffsetQuery::Earliest), peek(end));
         let (mut excerpts, mut all) = (Vec::new(), Vec::new());
         for ((&(group, from), start), end) in places.iter().zip(starts).zip(ends) {
             let read = async {
                 let offsets = self.narrowed(GroupId(group), number(start?)..number(end?), from).await?;
-                let batches = self.first_batches(GroupId(group), offsets.clone(), records_max).await?;
+                let batches =
+                    self.first_batches(GroupId(group), offsets.clone(), records_max, isolation).await?;
                 let excerpt = Excerpt { offsets, batches: batches.len() };
                 all.extend(batches);
                 Ok(excerpt)
@@ -77,6 +83,7 @@ impl Inspection {
         group: GroupId,
         mut offsets: Range<u64>,
         mut wanted: u64,
+        isolation: Isolation,
     ) -> Result<Vec<Bytes>, FetchError> {
         let (mut batches, mut guess) = (Vec::new(), wanted.saturating_mul(RECORD_BYTES_GUESS));
         while !offsets.is_empty() && size(&batches) < BROWSED_BYTES {
@@ -89,7 +96,7 @@ impl Inspection {
                 deadline: self.clock.monotonic(),
                 served_by: ServedBy::Leader,
                 known_term: None,
-                isolation: Isolation::ReadUncommitted,
+                isolation,
             };
             let found = match self.partitions.peek(fetch).await {
                 Ok(found) => found.batches,
