@@ -100,6 +100,13 @@ groups:
         annotations:
           summary: "Consumer group {{ $labels.group }} has no members, and its lag is growing."
           description: "Start the group's consumers before retention deletes the unread records. If the group is no longer needed, run `raftline group delete GROUP`."
+      - alert: RaftlineLastStableOffsetStuck
+        expr: "raftline_oldest_transaction_age_seconds{job=\"raftline\"} > raftline_transaction_timeout_max_seconds{job=\"raftline\"}"
+        for: 5m
+        labels: { severity: critical, job: "raftline" }
+        annotations:
+          summary: "A transaction on {{ $labels.instance }} has been open for longer than the maximum transaction timeout, so `read_committed` consumers cannot read past it."
+          description: "The metric `raftline_topic_oldest_transaction_age_seconds` names the topic. Run `raftline cluster health`: while a partition of `__transaction_state` has no leader, its transactions cannot end. Otherwise run `raftline transaction find-hanging`, and then the abort commands that it prints. If it finds nothing, look for the transaction with `raftline transaction list --state Ongoing`, and end it with `raftline transaction abort ID`."
       - alert: RaftlineAuditStalled
         expr: "raftline_audit_events_waiting{job=\"raftline\"} > 0"
         for: 5m

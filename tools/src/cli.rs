@@ -3,7 +3,7 @@
 use crate::global_options::GlobalOptions;
 use crate::{
     acl, bench, broker, cert, cluster, consume, context, debug, demo, dev, explain, generate, group, lock,
-    log, partition, produce, quota, schema, table, top, topic, trace, user,
+    log, partition, produce, quota, schema, table, top, topic, trace, transaction, user,
 };
 use clap::{Parser, Subcommand};
 
@@ -81,6 +81,15 @@ pub enum Command {
         raftline group reset billing --topic orders --to-earliest --dry-run"
     )]
     Group(group::GroupCommand),
+    /// Inspect and abort transactions.
+    #[command(
+        subcommand,
+        after_help = "Examples:\n  \
+        raftline transaction list --state Ongoing\n  \
+        raftline transaction abort billing-1\n  \
+        raftline transaction find-hanging"
+    )]
+    Transaction(transaction::TransactionCommand),
     /// Manage schemas and their compatibility rules.
     #[command(
         subcommand,

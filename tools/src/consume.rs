@@ -16,7 +16,9 @@ use crate::timeouts::{self, Source};
 use anyhow::Context as _;
 use clap::Args;
 use decoder::Decoder;
-use raftline_client::{ConsumeError, ConsumedRecord, Consumer, ConsumerConfig, OutOfRange, StartAt};
+use raftline_client::{
+    ConsumeError, ConsumedRecord, Consumer, ConsumerConfig, Isolation, OutOfRange, StartAt,
+};
 use raftline_proto::ids::Offset;
 use raftline_proto::time::Timestamp;
 use range::{EndOffsets, starts};
@@ -48,6 +50,9 @@ pub struct ConsumeArgs {
     /// Stop at the current end of each partition. With --group: when the group reaches it.
     #[arg(long)]
     until_end: bool,
+    /// Which records of transactions to read.
+    #[arg(long, value_enum, value_name = "LEVEL", default_value = "read-uncommitted")]
+    isolation: IsolationArg,
     /// Decode values with their registered schemas and print them as JSON.
     #[arg(long)]
     schema: bool,
@@ -62,6 +67,26 @@ pub struct ConsumeArgs {
     value_decoder: Option<Decoder>,
     #[arg(long, short, value_name = "FORMAT", value_parser = Format::parse, default_value = "%s\\n", help = format::HELP)]
     format: Format,
+}
+
+/// The values of `--isolation`.
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+enum IsolationArg {
+    /// All records, including those of open and aborted transactions.
+    #[value(alias = "read_uncommitted")]
+    ReadUncommitted,
+    /// No records of aborted transactions. A partition ends at its first open transaction.
+    #[value(alias = "read_committed")]
+    ReadCommitted,
+}
+
+impl ConsumeArgs {
+    const fn isolation(&self) -> Isolation {
+        match self.isolation {
+            IsolationArg::ReadUncommitted => Isolation::ReadUncommitted,
+            IsolationArg::ReadCommitted => Isolation::ReadCommitted,
+        }
+    }
 }
 
 /// Parses the value of `--from` or `--until`. A plain number is an offset unless it has the prefix `@`, which makes it
@@ -102,7 +127,7 @@ pub async fn run(common: &GlobalOptions, mut args: ConsumeArgs) -> anyhow::Resul
     if args.number == Some(0) || ends.as_ref().is_some_and(EndOffsets::reached) {
         return Ok(());
     }
-    let config = ConsumerConfig::default().out_of_range(OutOfRange::Fail);
+    let config = ConsumerConfig::default().out_of_range(OutOfRange::Fail).isolation(args.isolation());
     let mut consumer = client.consumer(config);
     for (partition, start) in &starts {
         let unread = ends.as_ref().is_none_or(|ends| ends.missing.contains_key(partition));
@@ -163,7 +188,7 @@ pub async fn run(common: &GlobalOptions, mut args: ConsumeArgs) -> anyhow::Resul
 }
 
 /// Returns the next record, and flushes the output before waiting for one. Returns `None` if no record remains before
-/// the end offsets, which happens when compaction removed the last ones.
+/// the end offsets, which happens when the last offsets hold transaction markers, or compacted or aborted records.
 async fn next(
     consumer: &mut Consumer,
     printer: &mut Printer,

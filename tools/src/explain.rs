@@ -2,6 +2,7 @@
 
 mod lag;
 mod latency;
+mod open_transaction;
 mod partition;
 
 use crate::cluster::health::Health;

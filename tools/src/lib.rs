@@ -45,6 +45,7 @@ pub mod timeouts;
 pub mod top;
 pub mod topic;
 pub mod trace;
+pub mod transaction;
 pub mod user;
 
 use anyhow::Context as _;
@@ -121,6 +122,7 @@ async fn dispatch(common: GlobalOptions, command: Command, matches: &ArgMatches)
             group::run(&common, command).await.map(|()| ExitCode::SUCCESS)
         }
         Command::Group(command) => run_bounded(&common, group::run(&common, command)).await,
+        Command::Transaction(command) => run_bounded(&common, transaction::run(&common, command)).await,
         Command::Schema(command) => run_bounded(&common, schema::run(&common, command)).await,
         Command::Table(command) => table::run(&common, command).await.map(|()| ExitCode::SUCCESS),
         Command::Lock(args) => Box::pin(lock::run(&common, args)).await,

@@ -14,10 +14,11 @@ use clap::{Args, Subcommand};
 use location::LogLocation;
 use raftline_proto::batch::BatchView;
 use raftline_proto::command::Command;
-use raftline_proto::entry::{EntryBody, EntryHeader, EntryInfo};
+use raftline_proto::entry::{BatchInfo, EntryBody, EntryHeader, EntryInfo};
 use raftline_proto::ids::{GroupId, Index};
 use raftline_proto::producers::ProducerState;
 use raftline_proto::snapshot::SnapshotPart;
+use raftline_proto::transactions::{BatchRole, Outcome};
 use raftline_storage::SegmentReport;
 use serde_json::{Value, json};
 use std::io::{self, Write};
@@ -103,7 +104,9 @@ fn dump_entries(
         let (header, payload) = entry?;
         let info = EntryInfo::decode(header, &payload)
             .map_err(|error| anyhow::anyhow!("{}: {error}", entry_name(&header)))?;
-        let view = matches!(info.body, EntryBody::Data(_)).then(|| BatchView::open(&payload)).transpose();
+        let has_records =
+            matches!(info.body, EntryBody::Data(batch) if !matches!(batch.role, BatchRole::Marker(_)));
+        let view = has_records.then(|| BatchView::open(&payload)).transpose();
         let view = view.map_err(|error| anyhow::anyhow!("{}: {error}", entry_name(&header)))?;
         match common.output {
             OutputFormat::Json => {
@@ -152,9 +155,24 @@ fn entry_text(header: &EntryHeader, body: &EntryBody, view: Option<&BatchView>) 
     let place = format!("group {} entry {}", header.group, header.id);
     match body {
         EntryBody::NoOp => format!("{place} no-op"),
+        EntryBody::Data(BatchInfo { role: BatchRole::Marker(marker), producer: Some(producer), .. }) => {
+            format!(
+                "{place} offset {}, {} marker of producer {} epoch {}, transaction {}, coordinator epoch {}",
+                header.base_offset,
+                outcome_name(marker.outcome),
+                producer.id,
+                producer.epoch,
+                marker.serial.0,
+                marker.coordinator_epoch
+            )
+        }
         EntryBody::Data(batch) => {
             let producer = batch.producer.map_or(String::new(), |producer| {
-                format!(" producer {} sequence {}", producer.id, producer.base_sequence)
+                let transactional = match batch.role {
+                    BatchRole::Transactional => format!(", transactional, epoch {}", producer.epoch),
+                    BatchRole::Plain | BatchRole::Marker(_) => String::new(),
+                };
+                format!(" producer {} sequence {}{transactional}", producer.id, producer.base_sequence)
             });
             let last = header.base_offset + u64::from(header.record_count - 1);
             let left = view.map(|view| view.header().record_count).filter(|left| *left < header.record_count);
@@ -186,6 +204,13 @@ fn entry_text(header: &EntryHeader, body: &EntryBody, view: Option<&BatchView>) 
     }
 }
 
+const fn outcome_name(outcome: Outcome) -> &'static str {
+    match outcome {
+        Outcome::Commit => "commit",
+        Outcome::Abort => "abort",
+    }
+}
+
 fn command_text(command: &Command) -> String {
     let Command::Producers { producers } = command else { return format!("{command:?}") };
     let last = |producer: &ProducerState| {
@@ -207,8 +232,17 @@ fn entry_json(header: &EntryHeader, body: &EntryBody) -> Value {
     });
     match body {
         EntryBody::NoOp => document["kind"] = "no-op".into(),
+        EntryBody::Data(BatchInfo { role: BatchRole::Marker(marker), producer: Some(producer), .. }) => {
+            document["kind"] = "marker".into();
+            document["outcome"] = outcome_name(marker.outcome).into();
+            document["producer_id"] = producer.id.get().into();
+            document["producer_epoch"] = producer.epoch.into();
+            document["transaction"] = marker.serial.0.into();
+            document["coordinator_epoch"] = marker.coordinator_epoch.into();
+        }
         EntryBody::Data(batch) => {
             document["kind"] = "data".into();
+            document["transactional"] = (batch.role == BatchRole::Transactional).into();
             document["max_timestamp"] = batch.max_timestamp.get().into();
             document["producer_id"] = batch.producer.map(|producer| producer.id.get()).into();
             document["base_sequence"] = batch.producer.map(|producer| producer.base_sequence).into();

@@ -261,6 +261,7 @@ fn replica_json(node: u32, replica: Option<&ReplicaStatus>) -> Value {
         "durable_index": replica.durable_index,
         "start_offset": replica.start_offset,
         "high_watermark": replica.high_watermark,
+        "last_stable_offset": replica.last_stable_offset,
         "end_offset": replica.end_offset,
         "failure": if replica.failure.is_empty() { None } else { Some(&replica.failure) },
     })

@@ -62,18 +62,24 @@ fn short(text: &str) -> Vec<u8> {
     [&i16::try_from(text.len()).expect("short").to_be_bytes()[..], text.as_bytes()].concat()
 }
 
-/// The broker's log must explain that transactions are unsupported, because a transactional client may show its user
-/// only an error code.
+/// The broker's log must explain that the feature level is too low for transactions, because a transactional client
+/// may show its user only an error code.
 #[test]
 fn clients_that_request_transactions_are_named_in_the_log() {
-    let broker = Broker::start_with_log("warn");
-    let (no_topics, timeout) = ([0; 4], 60_000_i32.to_be_bytes());
+    let mut broker = Broker::start();
+    broker.kill();
+    std::fs::remove_dir_all(broker.data().join("data")).expect("removed");
+    let older_data = flate2::read::GzDecoder::new(&include_bytes!("released/0887b714.tar.gz")[..]);
+    tar::Archive::new(older_data).unpack(broker.data()).expect("it is intact");
+    broker.start_again_with_log(&["--adopt-copy", "--shards", "2"]);
+    let refusal = broker.refused(&["transaction", "describe", "x"], b"");
+    assert!(refusal.contains("does not exist"), "{refusal}");
+    let timeout = 60_000_i32.to_be_bytes();
     let find = request(10, 1, "seeks", &[short("x"), vec![1]].concat());
     let begin = request(22, 0, "begins", &[&short("x")[..], &timeout].concat());
-    let produce = request(0, 3, "writes", &[&short("x")[..], &[255, 255], &timeout, &no_topics].concat());
     let mut stream = TcpStream::connect(broker.kafka()).expect("it listens");
     stream.set_read_timeout(Some(Duration::from_secs(20))).expect("set");
-    for asked in [find, begin, produce] {
+    for asked in [find, begin] {
         stream.write_all(&asked).expect("taken");
         let mut answer = [0; 8];
         stream.read_exact(&mut answer).expect("answered");
@@ -83,8 +89,9 @@ fn clients_that_request_transactions_are_named_in_the_log() {
     }
     let log = broker.log();
     let names = |client: &str| {
-        let named = |line: &&str| line.contains("transactions are not supported") && line.contains(client);
+        let named =
+            |line: &&str| line.contains("transactions are not available yet") && line.contains(client);
         log.lines().filter(named).count()
     };
-    assert_eq!(["seeks", "begins", "writes"].map(names), [1; 3], "{log}");
+    assert_eq!(["seeks", "begins"].map(names), [1; 2], "{log}");
 }

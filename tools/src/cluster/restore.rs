@@ -39,7 +39,7 @@ pub(super) fn run(common: &GlobalOptions, args: &RestoreArgs) -> anyhow::Result<
     if restore.nodes.len() < 3 {
         lines.push(
             "After more brokers have joined, add replicas with `raftline topic alter TOPIC --replication 3`. Do \
-             this for each topic, including __consumer_offsets"
+             this for each topic, including __consumer_offsets and __transaction_state"
                 .to_owned(),
         );
     }

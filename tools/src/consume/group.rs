@@ -9,8 +9,8 @@ use crate::timeouts::{self, Source};
 use anyhow::anyhow;
 use raftline_client::descriptions::CommittedOffset;
 use raftline_client::{
-    Admin, Client, ConsumeError, ConsumedRecord, GroupConsumeError, GroupConsumer, GroupConsumerConfig,
-    StartAt, TopicPartition,
+    Admin, Client, ConsumeError, ConsumedRecord, ConsumerConfig, GroupConsumeError, GroupConsumer,
+    GroupConsumerConfig, StartAt, TopicPartition,
 };
 use raftline_proto::ids::Offset;
 use std::cell::RefCell;
@@ -54,7 +54,9 @@ pub(super) async fn run(
         // Called only for its warnings and its out-of-range error.
         starts(&admin, &all, &args).await?;
     }
-    let config = GroupConsumerConfig::default().start(args.from).join_timeout(common.time_left());
+    let reading = ConsumerConfig::default().isolation(args.isolation());
+    let config =
+        GroupConsumerConfig::default().consumer(reading).start(args.from).join_timeout(common.time_left());
     let mut consumer = client.group_consumer(group, topics, config);
     let mut printer = Printer::new(common, &mut args);
     let mut schemas = args.schema.then(|| SchemaReader::new(client.admin(), args.skip_unreadable));

@@ -17,6 +17,8 @@ pub(super) async fn starts(
     partitions: &[TopicPartition],
     args: &ConsumeArgs,
 ) -> anyhow::Result<BTreeMap<TopicPartition, StartAt>> {
+    // `--last` counts back from the end that the reader sees, but an offset is valid up to the high watermark.
+    let admin = &args.last.map_or_else(|| admin.clone(), |_| admin.clone().with_isolation(args.isolation()));
     let ranges =
         async { anyhow::Ok(partitions.iter().cloned().zip(offset_ranges(admin, partitions).await?)) };
     if let Some(count) = args.last {
@@ -65,6 +67,7 @@ impl EndOffsets {
         if !args.until_end && args.until.is_none() {
             return Ok(None);
         }
+        let admin = admin.clone().with_isolation(args.isolation());
         let partitions: Vec<TopicPartition> = starts.keys().cloned().collect();
         let mut ends = admin.list_offsets(&partitions, StartAt::End).await?;
         if let Some(until) = args.until {
@@ -99,7 +102,7 @@ impl EndOffsets {
     }
 
     /// Returns true if the consumer's position has reached the end offset in every partition. This can happen without a
-    /// final record, if compaction removed the last ones.
+    /// final record, if the last offsets hold transaction markers, or compacted or aborted records.
     pub(super) fn is_passed_by(&self, consumer: &Consumer) -> bool {
         self.missing.iter().all(|(of, end)| consumer.position(&of.topic, of.partition) >= Some(*end))
     }

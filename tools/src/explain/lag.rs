@@ -1,6 +1,7 @@
 //! `raftline explain lag`: samples a consumer group twice, and compares how many records were produced in between with
 //! how far its committed offsets advanced.
 
+use super::open_transaction::{self, Blocker};
 use super::{Explanation, of_partition, unhealthy};
 use crate::cluster::take_snapshot;
 use crate::global_options::GlobalOptions;
@@ -14,12 +15,18 @@ use tokio::time::Instant;
 /// The number of most-lagging partitions shown as evidence.
 const PARTITIONS_SHOWN: usize = 10;
 
+/// How far a committed offset may be below the last stable offset for the consumer to count as waiting there. Some
+/// clients commit the offset after their last record, which leaves out the markers that follow it.
+const MARKERS_SKIPPED_MAX: u64 = 10;
+
 /// A partition's lag, and its progress between the two samples, in records.
 struct PartitionPace<'a> {
     now: &'a GroupPartition,
     lag: u64,
     produced: u64,
     read: u64,
+    /// The end offset at the first sample.
+    first_end: Offset,
     /// True if, at the second sample, the consumer group has still not reached the end offset that the partition had at
     /// the first sample.
     is_behind: bool,
@@ -72,13 +79,27 @@ pub(super) async fn explain(
         };
         format!("{}: {lag} records behind, read by {member}{pace}", it.now.partition)
     });
-    let ((cause, why), total) =
-        (cause(&before, &after, &paces, seconds), count(paces.iter().map(|it| it.lag).sum()));
-    Ok(Explanation {
-        cause,
-        sentence: format!("Group {name} is {total} records behind: {why}"),
-        evidence: evidence.collect(),
-    })
+    let (mut evidence, total): (Vec<_>, _) = (evidence.collect(), count(paces.iter().map(|it| it.lag).sum()));
+    let (mut cause, mut why) = cause(&before, &after, &paces, seconds);
+    for pace in paces.iter().filter(|it| it.is_behind && it.now.member_id.is_some()).take(PARTITIONS_SHOWN) {
+        let partition = &pace.now.partition;
+        let Some(Blocker { last_stable_offset, name, remedy }) =
+            open_transaction::find(admin, partition, pace.first_end).await
+        else {
+            continue;
+        };
+        let held = format!(
+            "{name} holds back read_committed consumers of {partition} at offset {last_stable_offset}"
+        );
+        let committed = position(pace.now);
+        let is_waiting =
+            committed <= last_stable_offset && last_stable_offset.since(committed) <= MARKERS_SKIPPED_MAX;
+        if is_waiting && matches!(cause, "stuck" | "too-slow" | "catching-up") {
+            (cause, why) = ("open-transaction", format!("{held}. {remedy}"));
+        }
+        evidence.push(held);
+    }
+    Ok(Explanation { cause, sentence: format!("Group {name} is {total} records behind: {why}"), evidence })
 }
 
 /// Returns the consumer group's committed offset in a partition. Without one, returns the log start offset, so that all
@@ -102,6 +123,7 @@ fn paces<'a>(before: &GroupDescription, after: &'a GroupDescription) -> Vec<Part
             lag: lag(now),
             produced: now.end.unwrap_or_default().since(end),
             read,
+            first_end: end,
             is_behind: position(now) < end,
         }
     });

@@ -191,6 +191,19 @@ const ALERTS: &[Alert] = &[
             longer needed, run `raftline group delete GROUP`.",
     },
     Alert {
+        name: "LastStableOffsetStuck",
+        query: "raftline_oldest_transaction_age_seconds{JOB} > raftline_transaction_timeout_max_seconds{JOB}",
+        minutes: 5,
+        severity: CRITICAL,
+        summary: "A transaction on {{ $labels.instance }} has been open for longer than the maximum transaction \
+            timeout, so `read_committed` consumers cannot read past it.",
+        remedy: "The metric `raftline_topic_oldest_transaction_age_seconds` names the topic. Run `raftline cluster \
+            health`: while a partition of `__transaction_state` has no leader, its transactions cannot end. \
+            Otherwise run `raftline transaction find-hanging`, and then the abort commands that it prints. If it \
+            finds nothing, look for the transaction with `raftline transaction list --state Ongoing`, and end it \
+            with `raftline transaction abort ID`.",
+    },
+    Alert {
         name: "AuditStalled",
         query: "raftline_audit_events_waiting{JOB} > 0",
         minutes: 5,

@@ -118,6 +118,16 @@ impl Broker {
         self.child = command.args(["--log-level", "off"]).args(more).spawn().expect("the binary runs");
     }
 
+    /// Restarts the broker with its data and extra flags, captures its warnings for [`Broker::log`], and waits until it
+    /// is healthy.
+    pub fn start_again_with_log(&mut self, more: &[&str]) {
+        let log = std::fs::File::create(self.folder.path().join("log")).expect("created");
+        let mut command = command(&self.address, self.folder.path());
+        self.child =
+            command.args(["--log-level", "warn"]).args(more).stderr(log).spawn().expect("the binary runs");
+        self.wait();
+    }
+
     /// Restarts the broker with its data, with SASL and ACLs enabled. Does not wait.
     pub fn start_secured(&mut self, more: &[&str]) {
         let mut command = command(&format!("sasl://{}", self.address), self.folder.path());
