@@ -28,7 +28,8 @@ use std::collections::BTreeSet;
 /// The states that Kafka has, and that a Raftline coordinator never reports.
 const UNUSED_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
 
-/// Handles DescribeProducers.
+/// Handles DescribeProducers. Followers answer too, because `find-hanging --broker-id` asks about every replica of a
+/// broker.
 pub(crate) async fn describe_producers(
     listener: &ListenerState,
     call: &Call,
@@ -45,7 +46,8 @@ pub(crate) async fn describe_producers(
                 if !seen.insert(group) {
                     return Err(ErrorCode::InvalidRequest);
                 }
-                let producers = listener.broker.transactions.describe_producers(&topic.name, group).await;
+                let producers =
+                    listener.broker.transactions.describe_replica_producers(&topic.name, group).await;
                 producers.map_err(|found| errors::fetch(&found))
             };
             results.push(match describing.await {

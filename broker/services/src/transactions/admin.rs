@@ -128,6 +128,24 @@ impl TransactionCoordinators {
         topic: &str,
         group: GroupId,
     ) -> Result<Vec<ProducerSummary>, FetchError> {
+        let producers = self.describe_replica_producers(topic, group).await?;
+        match self.links.view.leader(group) {
+            Some(known) if known.leader == Some(self.links.own) => Ok(producers),
+            Some(known) => Err(FetchError::NotLeader { leader: known.leader, term: known.term }),
+            None => Err(FetchError::UnknownGroup),
+        }
+    }
+
+    /// Returns the producers of a partition as this broker's replica knows them, even if it is a follower. A follower of
+    /// `__consumer_offsets` has none, because only the group coordinator reports pending offsets.
+    ///
+    /// # Errors
+    /// Returns the partition's error.
+    pub async fn describe_replica_producers(
+        &self,
+        topic: &str,
+        group: GroupId,
+    ) -> Result<Vec<ProducerSummary>, FetchError> {
         let now = self.links.clock.now();
         let described =
             match self.links.shards.ask(|request| Event::DescribeProducers { request, group }).await {
@@ -158,6 +176,7 @@ impl TransactionCoordinators {
         };
         match self.groups.ask_one(group, GroupRequest::PendingProducers, Freshness::Local).await {
             Ok(GroupResponse::PendingProducers(pending)) => Ok(pending.into_iter().map(summary).collect()),
+            Err(GroupError::NotCoordinator) if self.leader(group) != Some(self.links.own) => Ok(Vec::new()),
             Err(GroupError::NotCoordinator) => Err(FetchError::UnknownGroup),
             Ok(_) | Err(_) => Err(FetchError::NotYet),
         }

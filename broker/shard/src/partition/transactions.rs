@@ -62,10 +62,8 @@ impl Partition {
             coordinator_epoch: state.marker().map(|marker| marker.coordinator_epoch),
             open: state.open().and_then(|start| self.transactions.open_at(start.offset)),
         };
-        let described = context.read_access().and_then(|(status, _, _)| match status.leads() {
-            true => Ok(self.producers.committed_states().iter().map(describe).collect()),
-            false => Err(status.not_leader_fetch()),
-        });
+        let described =
+            context.read_access().map(|_| self.producers.committed_states().iter().map(describe).collect());
         context.effect(Effect::Reply { request, reply: Reply::Producers(described) });
     }
 

@@ -42,7 +42,7 @@ pub enum Event<P> {
     PeekOffset { request: RequestId, group: GroupId, query: OffsetQuery },
     /// A query whether a producer's next transactional batch needs the coordinator's verification.
     CheckTransaction { request: RequestId, group: GroupId, producer: Producer },
-    /// A query for the state of the partition's producers, which only the leader answers.
+    /// A query for the state of the partition's producers, which a follower also answers.
     DescribeProducers { request: RequestId, group: GroupId },
     /// A read barrier. Answered with [`Reply::Assured`](super::Reply::Assured) once this replica has applied every
     /// entry that is committed now.
