@@ -3,6 +3,7 @@
 
 mod acked;
 mod append_durable;
+mod atomicity;
 mod commit_kept;
 mod compaction;
 mod current_term;
@@ -11,8 +12,10 @@ mod election;
 #[cfg(test)]
 mod fixtures;
 mod groups;
+mod hanging;
 mod idempotence;
 mod identical;
+mod isolation;
 mod leader_complete;
 mod liveness;
 mod log_matching;
@@ -98,6 +101,9 @@ impl Default for Checks {
                 Box::<retention::RetentionSafety>::default(),
                 Box::<groups::ConsumerGroupSafety>::default(),
                 Box::<tables::TableSafety>::default(),
+                Box::new(isolation::ReadIsolation),
+                Box::<hanging::NothingHangs>::default(),
+                Box::<atomicity::Atomicity>::default(),
                 Box::new(queue_bounds::QueueBounds),
                 Box::<liveness::Liveness>::default(),
             ],

@@ -1,5 +1,6 @@
 //! Simulated clients, which follow the rules of a real client library and learn about the cluster from its responses.
 
+pub mod aborted_filter;
 pub mod admin;
 pub mod consumer;
 pub mod group_member;
@@ -11,6 +12,8 @@ pub mod record_deleter;
 pub mod schema_registrar;
 pub mod table_user;
 pub mod topic_admin;
+pub mod transactional_app;
+mod transactional_producer;
 
 use std::time::Duration;
 
@@ -18,12 +21,15 @@ use bytes::Bytes;
 use raftline_executor::payload::OutReply;
 use raftline_machines::consumer_groups::types::{Answer, GroupRequest};
 use raftline_machines::tables::{Operation, TableAnswer};
+use raftline_machines::transactions::types::TransactionAnswer;
 use raftline_proto::entry::BatchInfo;
 use raftline_proto::ids::{GroupId, NodeId, Offset, Term};
 use raftline_proto::time::Monotonic;
+use raftline_proto::transactions::Isolation;
 use raftline_shard::image::Schemas;
 use raftline_shard::types::{ControllerCommand, DeleteUpTo, Durability, OffsetQuery};
 
+use super::facts::transactions::TransactionFact;
 use super::random::Random;
 
 /// The body of a client's request.
@@ -49,6 +55,7 @@ pub enum Request {
         bytes_max: u64,
         /// The longest wait for `bytes_min`.
         wait: Duration,
+        isolation: Isolation,
     },
     /// Look up an offset of a partition.
     Offset { group: GroupId, query: OffsetQuery },
@@ -62,6 +69,8 @@ pub enum Request {
     Group(Box<GroupRequest>),
     /// Send a request to a table's replica.
     Table(Box<Operation>),
+    /// Send a transactional producer's request to its coordinator or to a partition.
+    Transactional(Box<transactional_app::TransactionalRequest>),
 }
 
 /// A request with its destination and correlation tag.
@@ -82,6 +91,8 @@ pub enum Response {
     Group(Answer),
     /// A reply from a table's replica.
     Table(TableAnswer),
+    /// A reply from a transaction coordinator, or its refusal to verify a write.
+    Transaction(TransactionAnswer),
 }
 
 /// The actions that a client requests after a wake-up or a response.
@@ -92,6 +103,8 @@ pub struct ClientOutput {
     pub wake: Option<Monotonic>,
     /// A description of a response that no correct cluster would send. It fails the run.
     pub violation: Option<String>,
+    /// The steps that transactions took, each with its transaction's number.
+    pub facts: Vec<(u64, TransactionFact)>,
 }
 
 impl ClientOutput {
@@ -160,6 +173,8 @@ pub enum Client {
     Member(Box<group_member::Member>),
     /// Reads, writes or watches a table.
     TableUser(table_user::TableUser),
+    /// Writes to several partitions in transactions.
+    TransactionalApp(Box<transactional_app::TransactionalApp>),
 }
 
 impl Client {
@@ -177,6 +192,7 @@ impl Client {
             Self::Operator(replacer) => replacer.wake(around, wishes),
             Self::Member(member) => member.wake(around, wishes),
             Self::TableUser(user) => user.wake(around, wishes),
+            Self::TransactionalApp(app) => app.wake(around, wishes),
         }
     }
 
@@ -188,13 +204,17 @@ impl Client {
         around: &mut ClientEnv<'_>,
         wishes: &mut ClientOutput,
     ) {
+        if let Self::TransactionalApp(app) = self {
+            return app.on_response(tag, response.as_ref(), around, wishes);
+        }
         let (reply, answer, of_table) = match response {
             Some(Response::Shard(reply)) => (Some(reply), None, None),
             Some(Response::Group(answer)) => (None, Some(answer), None),
             Some(Response::Table(answer)) => (None, None, Some(answer)),
-            None => (None, None, None),
+            Some(Response::Transaction(_)) | None => (None, None, None),
         };
         match self {
+            Self::TransactionalApp(_) => {}
             Self::TableUser(user) => user.on_response(tag, of_table, around, wishes),
             Self::Member(member) => member.on_response(tag, answer, around, wishes),
             Self::Producer(producer) => producer.on_response(tag, reply, around, wishes),

@@ -1,6 +1,8 @@
 //! The observations that the simulator passes to the checkers. Checkers know nothing about shards, disks or networks,
 //! so tests can easily construct invalid histories.
 
+pub mod transactions;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
@@ -13,9 +15,12 @@ use raftline_proto::entry::{EntryHeader, EntryKind, ProducerBatch};
 use raftline_proto::ids::{EntryId, GroupId, HardState, Index, Membership, NodeId, Offset, ProducerId, Term};
 use raftline_proto::producers::SEQUENCE_MAX;
 use raftline_proto::time::Monotonic;
+use raftline_proto::transactions::BatchRole;
 use raftline_raft::types::Message;
 use raftline_shard::image::MetadataImage;
 use raftline_shard::types::{Durability, RequestId, ServedBy};
+
+use transactions::{FilteredBatch, TransactionFact};
 
 /// The identity of one process of a node, which lasts from a start to the next crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,6 +47,8 @@ pub struct Digest {
     pub content: u64,
     /// The id, epoch and sequence of an idempotent producer.
     pub producer: Option<ProducerBatch>,
+    /// The batch's part in its producer's transactions.
+    pub role: BatchRole,
     /// The number of records present, which is below `header.record_count` if compaction removed some.
     pub records: u32,
     /// The last index to compact and the tombstones to remove, if the entry is a compaction command.
@@ -282,9 +289,26 @@ pub enum Fact<'a> {
         from: Offset,
         /// The high watermark in the response.
         high_watermark: Offset,
+        /// The last stable offset in the response to a `read_committed` fetch, and otherwise the high watermark.
+        readable_end: Offset,
         /// The batches in the response.
         batches: &'a [ServedBatch],
     },
+    /// A `read_committed` fetch was answered, and its batches were filtered as a client does.
+    ReadCommitted {
+        life: Life,
+        group: GroupId,
+        /// The log start offset in the response.
+        start_offset: Offset,
+        last_stable_offset: Offset,
+        batches: &'a [FilteredBatch],
+    },
+    /// The transaction with this number took a step.
+    Transaction(u64, TransactionFact),
+    /// The cluster has recovered and is idle, and the coordinator has completed all transactions.
+    Settled,
+    /// The last stable offset that a replica reports at the end of the run.
+    FinalStable { life: Life, group: GroupId, last_stable_offset: Offset },
     /// An offset query arrived at a node.
     OffsetQueried {
         /// A unique id of the query.

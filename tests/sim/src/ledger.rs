@@ -1,5 +1,9 @@
 //! The record of all committed entries, against which the checkers compare everything else.
 
+mod transactions;
+
+pub use transactions::{Ending, PartitionTransactions};
+
 use std::collections::BTreeMap;
 
 use raftline_proto::ids::{GroupId, Index, Offset, Term};
@@ -12,6 +16,7 @@ pub struct Ledger {
     groups: BTreeMap<GroupId, Vec<LedgerEntry>>,
     batches: BTreeMap<u64, Vec<RecordFact>>,
     rules: BTreeMap<GroupId, Rule>,
+    transactions: BTreeMap<GroupId, PartitionTransactions>,
 }
 
 /// A committed entry and the term of the leader that committed it.
@@ -85,6 +90,20 @@ impl Ledger {
         self.rules.get(&group).copied().unwrap_or_default()
     }
 
+    /// Returns the transactions in a Raft group's committed log.
+    #[must_use]
+    pub fn transactions(&self, group: GroupId) -> &PartitionTransactions {
+        self.transactions.get(&group).unwrap_or(PartitionTransactions::NONE)
+    }
+
+    /// Returns the last stable offset of a replica that holds all committed records from `start` on.
+    #[must_use]
+    pub fn stable_offset(&self, group: GroupId, start: Offset) -> Offset {
+        self.transactions(group)
+            .first_open(start)
+            .map_or_else(|| self.next_offset(group), |(offset, _)| offset)
+    }
+
     /// Records the batches that producers send and the entries that are newly committed. Ignores all other
     /// observations.
     pub fn observe(&mut self, fact: &Fact<'_>) {
@@ -97,6 +116,8 @@ impl Ledger {
                 rule.through = rule.through.max(agreed.through);
                 rule.tombstones_before = rule.tombstones_before.max(agreed.tombstones_before);
             }
+            let transactions = self.transactions.entry(*group).or_default();
+            entries.iter().for_each(|entry| transactions.add(entry));
             let known = self.groups.entry(*group).or_default();
             known.extend(entries.iter().map(|digest| LedgerEntry { digest: *digest, committed_in: *term }));
         }

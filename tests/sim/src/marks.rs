@@ -123,6 +123,30 @@ pub enum Mark {
     TableOutcomeUnknown,
     /// Compaction overtook a table's replica, which then loaded its log again.
     TableReloaded,
+    /// A marker was committed between the verification of a version 1 batch and its append.
+    MarkerOvertookBatch,
+    /// A marker reached the group coordinator between the verification of an offset commit and its append.
+    MarkerOvertookOffsets,
+    /// A partition recognised a marker as a duplicate.
+    DuplicateMarkerIgnored,
+    /// A duplicate marker was ignored while its producer's next transaction was open.
+    MarkerLateForNextTransaction,
+    /// A replica truncated a marker that was not committed.
+    MarkerTruncated,
+    /// The transaction coordinator rejected a request from an old producer epoch.
+    ZombieFenced,
+    /// The transaction coordinator aborted a transaction whose timeout had passed.
+    TransactionTimedOut,
+    /// A new transaction coordinator sent the markers of its predecessor's decision again.
+    PreparedTakenOver,
+    /// Compaction removed the records of an aborted transaction.
+    AbortedCompacted,
+    /// Compaction removed a marker.
+    MarkerCompacted,
+    /// A `read_committed` fetch began inside an aborted transaction.
+    FetchInsideAborted,
+    /// The response to a `read_committed` fetch held only aborted records and markers.
+    FetchOnlyAborted,
     /// A node that joined the cluster later received the metadata.
     Joined,
     /// A node lost its disk, and rejoined the cluster with an empty one.
@@ -180,7 +204,7 @@ pub enum Mark {
 }
 
 /// Every situation that the simulator must cover, in declaration order. [`Marks`] indexes its counters in this order.
-pub const ALL: [Mark; 83] = [
+pub const ALL: [Mark; 95] = [
     Mark::FollowerTruncates,
     Mark::OldTermPendingAtElection,
     Mark::TornTailCut,
@@ -239,6 +263,18 @@ pub const ALL: [Mark; 83] = [
     Mark::TableLeaseEnded,
     Mark::TableOutcomeUnknown,
     Mark::TableReloaded,
+    Mark::MarkerOvertookBatch,
+    Mark::MarkerOvertookOffsets,
+    Mark::DuplicateMarkerIgnored,
+    Mark::MarkerLateForNextTransaction,
+    Mark::MarkerTruncated,
+    Mark::ZombieFenced,
+    Mark::TransactionTimedOut,
+    Mark::PreparedTakenOver,
+    Mark::AbortedCompacted,
+    Mark::MarkerCompacted,
+    Mark::FetchInsideAborted,
+    Mark::FetchOnlyAborted,
     Mark::Joined,
     Mark::DiskReplaced,
     Mark::BrokerRetired,

@@ -229,6 +229,12 @@ impl Network {
         }
     }
 
+    /// Returns whether a network partition blocks traffic from `from` to `to`.
+    #[must_use]
+    pub fn is_cut(&self, from: NodeId, to: NodeId) -> bool {
+        self.links.get(&(from, to)).is_some_and(|link| link.cuts > 0)
+    }
+
     /// Blocks traffic from the first to the second node of each pair. If a pair is blocked several times, it must be
     /// healed as many times.
     pub fn cut(&mut self, directions: &[(NodeId, NodeId)]) {

@@ -4,7 +4,7 @@
 mod machines;
 mod topology;
 
-pub use machines::{Grouping, TableLoad};
+pub use machines::{Grouping, TableLoad, TransactionLoad};
 
 use std::time::Duration;
 
@@ -50,6 +50,8 @@ pub struct Plan {
     pub upkeep: Upkeep,
     /// Consumer groups, if there are any.
     pub grouping: Option<Grouping>,
+    /// Transactional applications and `read_committed` readers, if there are any.
+    pub transactions: Option<TransactionLoad>,
     /// The chance that a new leader is isolated or killed soon after its election.
     pub short_reigns: Odds,
     /// The initial period without faults.
@@ -259,6 +261,7 @@ impl Plan {
         plan.draw_lost_votes(&mut Random::from_seed(seed ^ 0x107e));
         plan.draw_witnesses(&mut Random::from_seed(seed ^ 0x3175));
         plan.draw_table(&mut Random::from_seed(seed ^ 0x7ab1));
+        plan.draw_transactions(&mut Random::from_seed(seed ^ 0x7a45));
         plan
     }
 
@@ -317,6 +320,7 @@ impl Plan {
             },
             upkeep: Upkeep::default(),
             grouping: None,
+            transactions: None,
             short_reigns: Odds::NEVER,
             grace: millis(2000),
             safety: Duration::from_secs(12),

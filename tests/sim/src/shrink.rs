@@ -29,6 +29,7 @@ fn smaller(plan: &Plan) -> impl Iterator<Item = Plan> + use<> {
     }
     without(&|plan| plan.network = plan.network.quiet());
     without(&|plan| plan.short_reigns = Odds::NEVER);
+    without(&|plan| plan.transactions = None);
     without(&|plan| plan.grouping = None);
     without(&|plan| plan.upkeep.table = None);
     without(&|plan| plan.upkeep.erasures = None);

@@ -8,6 +8,7 @@ mod backup_restore;
 mod broker_removal;
 mod client_setup;
 mod client_traffic;
+mod committed_reads;
 mod compaction;
 mod convergence;
 mod corruption;
@@ -28,6 +29,8 @@ mod readmission;
 mod requests;
 mod retention;
 mod tables;
+mod transaction_coordinators;
+mod transaction_relay;
 mod turn;
 mod turn_facts;
 mod unsafe_recovery;
@@ -94,6 +97,8 @@ pub struct World {
     former_survivor: Option<NodeId>,
     /// The pairs of nodes with a scheduled connection attempt.
     dialling: BTreeSet<(NodeId, NodeId)>,
+    first_markers: transaction_coordinators::FirstMarkers,
+    final_reads: committed_reads::FinalReads,
     /// The time at which the faults stopped, or `None` while they continue.
     faults_ended_at: Option<Monotonic>,
     rng: Random,
@@ -174,6 +179,8 @@ pub(super) enum Step {
     Response { client: usize, tag: u64, reply: Option<Box<Response>> },
     /// An input reaches a state machine.
     MachineInput { life: Life, group: GroupId, number: u64, input: MachineInput },
+    /// A step of a transactional write or a marker reaches a node.
+    Hop { to: NodeId, hop: Box<transaction_relay::Hop>, straggles: bool },
     /// A client's timer fires.
     Client { client: usize, at: Monotonic },
     /// The fault at this index in the plan's list of faults is injected.
@@ -240,6 +247,8 @@ impl World {
             replacing: None,
             retiring: None,
             dialling: BTreeSet::new(),
+            first_markers: BTreeMap::new(),
+            final_reads: BTreeMap::new(),
             faults_ended_at: None,
             rng,
             plan,
@@ -310,7 +319,9 @@ impl World {
             Step::Dial(from, to) => self.dial(from, to),
             Step::Broken { from, to, generation } => self.on_disconnected(from, to, generation),
             // Drop long-delayed requests once the faults have stopped, so that the cluster can become idle.
-            Step::Request { straggles: true, .. } if self.faults_ended_at.is_some() => {}
+            Step::Request { straggles: true, .. } | Step::Hop { straggles: true, .. }
+                if self.faults_ended_at.is_some() => {}
+            Step::Hop { to, hop, .. } => self.on_hop(to, hop),
             Step::Request { client, call, .. } => self.request(client, *call),
             Step::Response { client, tag, reply } => self.response(client, tag, reply.map(|reply| *reply)),
             Step::MachineInput { life, group, number, input } => {

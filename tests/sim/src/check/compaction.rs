@@ -12,14 +12,18 @@
 //! later command. It may thus lack the record that supersedes an older one, and keep the older record until it applies
 //! the later command. The exception does not cover a missing record that is still its key's last under the later
 //! command. Such a record is an expired tombstone, which every replica held before that command was committed.
+//!
+//! Transactions add three rules. A command covers no record of an open transaction. An aborted record is removed, and
+//! supersedes no other. A marker stays until it expires like a tombstone and no record of its transaction is left.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use raftline_proto::ids::{Index, Offset};
+use raftline_proto::ids::{GroupId, Index, Offset};
+use raftline_proto::transactions::{BatchRole, Outcome};
 
 use super::{Check, Ledger};
 use crate::facts::{Fact, RecordFact, Rule};
-use crate::ledger::LedgerEntry;
+use crate::ledger::Ending;
 
 #[derive(Debug)]
 pub(super) struct CompactionSafety;
@@ -38,23 +42,34 @@ impl Check for CompactionSafety {
             ));
         }
         let through = (*committed).max(clean.through);
-        let (by_clean, by_agreed) = (
-            Survivors::new(ledger.entries(*group), ledger, *clean),
-            Survivors::new(ledger.entries(*group), ledger, agreed),
-        );
-        let last_held: BTreeMap<u64, Offset> = committed_records(ledger.entries(*group), ledger)
-            .filter(|(index, offset, _)| *index <= clean.through && records.contains_key(offset))
-            .filter_map(|(_, offset, record)| Some((record.key?, offset)))
+        let (by_clean, by_agreed) =
+            (Survivors::new(*group, ledger, *clean), Survivors::new(*group, ledger, agreed));
+        let last_held: BTreeMap<u64, Offset> = committed_records(*group, ledger)
+            .filter(|it| it.is_committed() && it.index <= clean.through && records.contains_key(&it.offset))
+            .filter_map(|it| Some((it.record.key?, it.offset)))
+            .collect();
+        let needed_markers: BTreeSet<Offset> = committed_records(*group, ledger)
+            .filter(|it| it.offset >= *start && records.contains_key(&it.offset))
+            .filter_map(
+                |it| if let Standing::Ended(ending) = it.standing { Some(ending.marker) } else { None },
+            )
             .collect();
         let stands_in = |offset, record: RecordFact| {
             record.key.is_some_and(|key| {
                 last_held.get(&key) == Some(&offset) && by_clean.last.get(&key) != by_agreed.last.get(&key)
             })
         };
-        for (index, offset, record) in committed_records(ledger.entries(*group), ledger) {
+        for logged in committed_records(*group, ledger) {
+            let Logged { index, offset, record, standing } = logged;
             if offset < *start || index > through {
                 continue;
             }
+            if standing == Standing::Open && index <= agreed.through {
+                return Err(format!(
+                    "group {group} agreed on {agreed:?}, but offset {offset} is in an open transaction"
+                ));
+            }
+            let is_marker = standing == Standing::Marker;
             match records.get(&offset) {
                 Some(held) if *held != record => {
                     return Err(format!(
@@ -63,14 +78,15 @@ impl Check for CompactionSafety {
                 }
                 Some(_)
                     if index <= clean.through
-                        && !by_clean.keeps(index, offset, record)
+                        && !is_marker
+                        && !by_clean.keeps(logged)
                         && !stands_in(offset, record) =>
                 {
                     return Err(format!(
                         "{life} holds offset {offset} of group {group} still, though compacted by {clean:?}: {record:?}"
                     ));
                 }
-                None if by_agreed.keeps(index, offset, record) => {
+                None if by_agreed.keeps(logged) || needed_markers.contains(&offset) => {
                     return Err(format!(
                         "{life} lost offset {offset} of group {group}, entry {index}: {record:?}; the group agreed on \
                          {agreed:?}"
@@ -83,15 +99,50 @@ impl Check for CompactionSafety {
     }
 }
 
-/// Returns all committed records, each with its entry's index and its offset.
-fn committed_records<'a>(
-    entries: &'a [LedgerEntry],
-    ledger: &'a Ledger,
-) -> impl Iterator<Item = (Index, Offset, RecordFact)> + 'a {
-    entries.iter().filter(|entry| entry.digest.is_data()).flat_map(|entry| {
-        let header = entry.digest.header;
+/// A record of the committed log.
+#[derive(Clone, Copy)]
+struct Logged {
+    /// The index of the record's entry.
+    index: Index,
+    offset: Offset,
+    record: RecordFact,
+    standing: Standing,
+}
+
+/// The relation of a record to transactions.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Standing {
+    Plain,
+    Open,
+    Ended(Ending),
+    Marker,
+}
+
+impl Logged {
+    /// Returns whether `read_committed` readers see the record. Only such a record supersedes others.
+    fn is_committed(&self) -> bool {
+        matches!(self.standing, Standing::Plain | Standing::Ended(Ending { outcome: Outcome::Commit, .. }))
+    }
+}
+
+/// Returns all records of a Raft group's committed log.
+fn committed_records(group: GroupId, ledger: &Ledger) -> impl Iterator<Item = Logged> + '_ {
+    ledger.entries(group).iter().filter(|entry| entry.digest.is_data()).flat_map(move |entry| {
+        let (index, base) = (entry.digest.id().index, entry.digest.header.base_offset);
+        let standing = match entry.digest.role {
+            BatchRole::Plain => Standing::Plain,
+            BatchRole::Transactional => {
+                ledger.transactions(group).ending(base).map_or(Standing::Open, Standing::Ended)
+            }
+            BatchRole::Marker(_) => Standing::Marker,
+        };
         let records = ledger.batch(entry.digest.content).iter();
-        records.zip(0..).map(move |(record, delta)| (header.id.index, header.base_offset + delta, *record))
+        records.zip(0..).map(move |(record, delta)| Logged {
+            index,
+            offset: base + delta,
+            record: *record,
+            standing,
+        })
     })
 }
 
@@ -103,15 +154,20 @@ struct Survivors {
 }
 
 impl Survivors {
-    fn new(entries: &[LedgerEntry], ledger: &Ledger, rule: Rule) -> Self {
-        let covered = committed_records(entries, ledger).take_while(|(index, _, _)| *index <= rule.through);
-        let last = covered.filter_map(|(_, offset, record)| Some((record.key?, offset))).collect();
+    fn new(group: GroupId, ledger: &Ledger, rule: Rule) -> Self {
+        let covered = committed_records(group, ledger).take_while(|it| it.index <= rule.through);
+        let last =
+            covered.filter(Logged::is_committed).filter_map(|it| Some((it.record.key?, it.offset))).collect();
         Self { rule, last }
     }
 
-    fn keeps(&self, index: Index, offset: Offset, record: RecordFact) -> bool {
+    fn keeps(&self, logged: Logged) -> bool {
+        let Logged { index, offset, record, standing } = logged;
         if index > self.rule.through {
             return true;
+        }
+        if !logged.is_committed() {
+            return standing == Standing::Marker && offset >= self.rule.tombstones_before;
         }
         let buried = record.value.is_none() && offset < self.rule.tombstones_before;
         !buried && record.key.is_none_or(|key| self.last.get(&key) == Some(&offset))
@@ -142,12 +198,22 @@ mod tests {
         clean: (u64, u64),
         held: &[(u64, RecordFact)],
     ) -> Result<(), String> {
+        let sent: Vec<_> =
+            sent.iter().zip(1..).map(|(record, index)| (data(1, index, index - 1, 1), *record)).collect();
+        judge_entries(&sent, command, clean, held)
+    }
+
+    fn judge_entries(
+        sent: &[(Digest, RecordFact)],
+        command: (u64, u64),
+        clean: (u64, u64),
+        held: &[(u64, RecordFact)],
+    ) -> Result<(), String> {
         let mut ledger = Ledger::default();
         let mut log: Vec<Digest> = Vec::new();
-        for (record, index) in sent.iter().zip(1..) {
-            let entry = data(1, index, index - 1, 1);
+        for (entry, record) in sent {
             ledger.observe(&Fact::Batch { content: entry.content, records: &[*record] });
-            log.push(entry);
+            log.push(*entry);
         }
         let end = sent.len() as u64;
         log.push(compact(end + 1, end, command.0, command.1));
@@ -199,6 +265,31 @@ mod tests {
         let error = judge(&sent, (4, 0), (3, 0), &[(1, A1), (2, A2), (3, A1), (4, B1)])
             .expect_err("it is not missing");
         assert!(error.contains("holds offset 1"), "{error}");
+    }
+
+    #[test]
+    fn aborted_records_go_and_markers_outlive_their_records() {
+        const END: RecordFact = RecordFact { key: Some(9), value: Some(9) };
+        let sent = [
+            (transactional(1, 0), A1),
+            (marker(2, Outcome::Commit, 1), END),
+            (transactional(3, 1), A2),
+            (marker(4, Outcome::Abort, 2), END),
+        ];
+        let judge = |rule, held: &[_]| judge_entries(&sent, rule, rule, held);
+        judge((4, 0), &[(0, A1), (1, END), (3, END)]).expect("the aborted record is removed");
+        judge((4, 4), &[(0, A1), (1, END)]).expect("its marker has expired");
+        for (rule, held, words) in [
+            ((4, 0), &[(1, END), (3, END)][..], "lost offset 0"),
+            ((4, 0), &[(0, A1), (1, END), (2, A2), (3, END)], "holds offset 2"),
+            ((4, 0), &[(0, A1), (1, END)], "lost offset 3"),
+            ((4, 4), &[(0, A1)], "lost offset 1"),
+        ] {
+            let error = judge(rule, held).expect_err(words);
+            assert!(error.contains(words), "{error}");
+        }
+        let error = judge_entries(&sent[..1], (1, 0), (0, 0), &[(0, A1)]).expect_err("it may still abort");
+        assert!(error.contains("open transaction"), "{error}");
     }
 
     #[test]

@@ -2,8 +2,10 @@
 
 use std::sync::LazyLock;
 
+use raftline_machines::consumer_groups::record::GroupRecord;
 use raftline_proto::entry::{EntryHeader, EntryKind, ProducerBatch};
 use raftline_proto::ids::{EntryId, GroupId, Index, Membership, NodeId, Offset, ProducerId, Term};
+use raftline_proto::transactions::{BatchRole, Marker, Outcome, Serial};
 
 use super::{Check, Fact, Ledger};
 use crate::facts::{Digest, Life};
@@ -38,6 +40,22 @@ pub(super) fn stamped(term: u64, index: u64, offset: u64, records: u32, base_seq
     Digest { producer: Some(producer), ..data(term, index, offset, records) }
 }
 
+/// Builds a transactional batch of one record, for a log in which every entry has one offset.
+pub(super) fn transactional(index: u64, base_sequence: u32) -> Digest {
+    Digest { role: BatchRole::Transactional, ..stamped(1, index, index - 1, 1, base_sequence) }
+}
+
+/// Builds a marker, for a log in which every entry has one offset.
+pub(super) fn marker(index: u64, outcome: Outcome, serial: u32) -> Digest {
+    let role = BatchRole::Marker(Marker { outcome, serial: Serial(serial), coordinator_epoch: 1 });
+    Digest { role, ..stamped(1, index, index - 1, 1, serial) }
+}
+
+/// Builds the observation of a leading group coordinator's committed state.
+pub(super) fn groups(records: &[GroupRecord]) -> Fact<'_> {
+    Fact::Groups { life: life(1), of: GROUP, term: Term(1), records }
+}
+
 fn digest(term: u64, index: u64, offset: u64, kind: EntryKind, record_count: u32) -> Digest {
     let header = EntryHeader {
         group: GROUP,
@@ -49,7 +67,16 @@ fn digest(term: u64, index: u64, offset: u64, kind: EntryKind, record_count: u32
     };
     let content = if record_count == 0 { 0 } else { term * 1_000_000 + index };
     let bytes = term * 1_000_000 + index;
-    Digest { header, bytes, content, producer: None, records: record_count, rule: None, told: None }
+    Digest {
+        header,
+        bytes,
+        content,
+        producer: None,
+        role: BatchRole::Plain,
+        records: record_count,
+        rule: None,
+        told: None,
+    }
 }
 
 /// Builds the observation that `entries` were committed for the first time, in a Raft group of three voters.

@@ -1,5 +1,6 @@
 //! Checks idempotent producing. In the committed log, an idempotent producer's batches are in sequence without gaps,
-//! and no batch of any producer appears twice.
+//! and no batch of any producer appears twice. A marker has no sequence. It may raise its producer's epoch, and
+//! its serial must be above that of the producer's previous marker.
 //!
 //! The next sequence number that the current leader expects from a producer must not be behind the committed log. This
 //! is checked when the leader is elected and when it rejects a batch. At the end of the run it is checked on every
@@ -10,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use raftline_proto::entry::ProducerBatch;
 use raftline_proto::ids::{GroupId, ProducerId, Term};
 use raftline_proto::producers::SEQUENCE_MAX;
+use raftline_proto::transactions::{BatchRole, Serial};
 
 use super::{Check, Ledger};
 use crate::facts::{Digest, Fact, Life, first_sequence};
@@ -17,6 +19,8 @@ use crate::facts::{Digest, Fact, Life, first_sequence};
 #[derive(Debug, Default)]
 pub(super) struct Idempotence {
     next: BTreeMap<(GroupId, ProducerId), (u16, u32)>,
+    /// The serial of each producer's last marker.
+    serials: BTreeMap<(GroupId, ProducerId), u32>,
     contents: BTreeSet<(GroupId, u64)>,
     /// The term of each Raft group's latest leader.
     newest: BTreeMap<GroupId, Term>,
@@ -102,7 +106,39 @@ impl Idempotence {
                 entry.id()
             ));
         }
-        entry.producer.map_or(Ok(()), |producer| self.check_sequence(group, entry, producer))
+        match (entry.producer, entry.role) {
+            (Some(producer), BatchRole::Marker(marker)) => {
+                self.check_marker(group, entry, producer, marker.serial)
+            }
+            (Some(producer), BatchRole::Plain | BatchRole::Transactional) => {
+                self.check_sequence(group, entry, producer)
+            }
+            (None, _) => Ok(()),
+        }
+    }
+
+    fn check_marker(
+        &mut self,
+        group: GroupId,
+        entry: &Digest,
+        producer: ProducerBatch,
+        Serial(serial): Serial,
+    ) -> Result<(), String> {
+        let last = self.serials.insert((group, producer.id), serial).unwrap_or(0);
+        let (epoch, next) = self.next.entry((group, producer.id)).or_insert((producer.epoch, 0));
+        if serial <= last || producer.epoch < *epoch {
+            return Err(format!(
+                "entry {} of group {group} is a stale marker of producer {}: serial {serial} (epoch {}) follows serial \
+                 {last} (epoch {epoch})",
+                entry.id(),
+                producer.id,
+                producer.epoch
+            ));
+        }
+        if producer.epoch > *epoch {
+            (*epoch, *next) = (producer.epoch, 0);
+        }
+        Ok(())
     }
 
     fn check_sequence(
@@ -113,7 +149,8 @@ impl Idempotence {
     ) -> Result<(), String> {
         let next = (producer.base_sequence + entry.header.record_count) & SEQUENCE_MAX;
         let known = self.next.insert((group, producer.id), (producer.epoch, next));
-        let (epoch, expected) = known.unwrap_or((producer.epoch, first_sequence(producer.id)));
+        let first = if entry.role == BatchRole::Plain { first_sequence(producer.id) } else { 0 };
+        let (epoch, expected) = known.unwrap_or((producer.epoch, first));
         let expected = if producer.epoch > epoch { 0 } else { expected };
         if producer.epoch < epoch || producer.base_sequence != expected {
             return Err(format!(
@@ -202,6 +239,22 @@ mod tests {
         check.next.insert((GROUP, ProducerId(1)), (1, 0));
         let older = Fact::Producers { life: life(2), group: GROUP, term: Term(1), next: &stamp(0, 4) };
         must_fail(check, &[older], "knows epoch 0");
+    }
+
+    #[test]
+    fn markers_use_no_sequence_and_appear_once() {
+        use raftline_proto::transactions::Outcome::{Abort, Commit};
+        let log = [transactional(1, 0), marker(2, Commit, 1), transactional(3, 1), marker(4, Abort, 2)];
+        must_pass(Idempotence::default(), &[first_committed(1, &log)]);
+        let repeated = [log[0], log[1], log[2], marker(4, Commit, 1)];
+        must_fail(Idempotence::default(), &[first_committed(1, &repeated)], "stale marker");
+        let fencing =
+            Digest { producer: log[1].producer.map(|it| ProducerBatch { epoch: 1, ..it }), ..log[1] };
+        must_fail(
+            Idempotence::default(),
+            &[first_committed(1, &[log[0], fencing, log[2]])],
+            "where 0 (epoch 1)",
+        );
     }
 
     #[test]

@@ -124,6 +124,7 @@ mod tests {
             group: GROUP,
             from: Offset(0),
             high_watermark,
+            readable_end: high_watermark,
             batches: &[],
             served_by: ServedBy::Leader,
         }

@@ -1,5 +1,6 @@
 //! Checks the high watermark and fetches. A replica's high watermark never decreases and never passes the committed
-//! end, and no record at or above it is served. Served batches match the committed log byte for byte.
+//! end, and no record at or above it is served. Served batches match the committed log byte for byte. For a
+//! `read_committed` fetch, the last stable offset takes the place of the high watermark.
 
 use std::collections::BTreeMap;
 
@@ -28,9 +29,9 @@ impl Check for HighWatermark {
                 self.seen.retain(|(life, known), _| (life.node, *known) != (*node, *group));
                 Ok(())
             }
-            Fact::Served { life, group, from, high_watermark, batches, .. } => {
+            Fact::Served { life, group, from, high_watermark, readable_end, batches, .. } => {
                 self.within(*life, *group, *high_watermark, ledger)?;
-                served(*life, *group, *from, *high_watermark, batches, ledger)
+                served(*life, *group, *from, *readable_end.min(high_watermark), batches, ledger)
             }
             _ => Ok(()),
         }
@@ -132,6 +133,7 @@ mod tests {
             group: GROUP,
             from,
             high_watermark,
+            readable_end: high_watermark,
             batches,
             served_by: raftline_shard::types::ServedBy::Leader,
         }

@@ -9,6 +9,7 @@ use raftline_executor::payload::OutReply;
 use raftline_proto::batch::{self, BatchHeader};
 use raftline_proto::ids::{GroupId, NodeId, Offset, Term};
 use raftline_proto::time::Monotonic;
+use raftline_proto::transactions::Isolation;
 use raftline_shard::types::{FetchError, OffsetQuery, Reply};
 
 use super::{Call, ClientEnv, ClientOutput, Request};
@@ -34,6 +35,7 @@ pub struct Consumer {
     ask_at: Monotonic,
     /// Whether records may be deleted before this consumer reads them.
     records: RecordLifetime,
+    isolation: Isolation,
 }
 
 /// The request that is in flight.
@@ -57,7 +59,7 @@ pub enum RecordLifetime {
 impl Consumer {
     /// Creates a consumer that starts at time `now`, from offset 0.
     #[must_use]
-    pub fn new(group: GroupId, now: Monotonic, records: RecordLifetime) -> Self {
+    pub fn new(group: GroupId, now: Monotonic, records: RecordLifetime, isolation: Isolation) -> Self {
         Self {
             group,
             next: Offset::ZERO,
@@ -69,6 +71,7 @@ impl Consumer {
             next_tag: 0,
             ask_at: now,
             records,
+            isolation,
         }
     }
 
@@ -76,6 +79,11 @@ impl Consumer {
     #[must_use]
     pub fn group(&self) -> GroupId {
         self.group
+    }
+
+    #[must_use]
+    pub fn isolation(&self) -> Isolation {
+        self.isolation
     }
 
     /// Returns the next offset to read.
@@ -119,6 +127,7 @@ impl Consumer {
             bytes_min: around.rng.between(1, 400),
             bytes_max,
             wait: around.rng.span(Duration::ZERO, WAIT),
+            isolation: self.isolation,
         };
         // Sometimes fetch from another node, as if redirected to a follower in the same rack.
         let to = if around.rng.hit(Odds::percent(10)) { around.node_or_any(None) } else { to };

@@ -7,6 +7,7 @@ use std::time::Duration;
 use raftline_executor::payload::OutReply;
 use raftline_proto::batch::BatchHeader;
 use raftline_proto::ids::{GroupId, NodeId, Offset, Term};
+use raftline_proto::transactions::Isolation;
 use raftline_shard::types::{FetchError, OffsetQuery, Reply};
 
 use super::{Call, ClientEnv, ClientOutput, Request};
@@ -17,6 +18,7 @@ use crate::random::Odds;
 pub struct OffsetProber {
     group: GroupId,
     pause: Duration,
+    isolation: Isolation,
     leader: Option<NodeId>,
     /// The latest term seen in a response.
     term: Term,
@@ -30,8 +32,17 @@ pub struct OffsetProber {
 impl OffsetProber {
     /// Creates a client that sends a query every `pause` on average.
     #[must_use]
-    pub fn new(group: GroupId, pause: Duration) -> Self {
-        Self { group, pause, leader: None, term: Term(1), end: Offset::ZERO, reads_on: None, next_tag: 0 }
+    pub fn new(group: GroupId, pause: Duration, isolation: Isolation) -> Self {
+        Self {
+            group,
+            pause,
+            isolation,
+            leader: None,
+            term: Term(1),
+            end: Offset::ZERO,
+            reads_on: None,
+            next_tag: 0,
+        }
     }
 
     pub(super) fn wake(&mut self, around: &mut ClientEnv<'_>, wishes: &mut ClientOutput) {
@@ -64,6 +75,7 @@ impl OffsetProber {
             bytes_min: 0,
             bytes_max,
             wait: Duration::ZERO,
+            isolation: self.isolation,
         }
     }
 

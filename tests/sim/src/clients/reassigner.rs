@@ -2,6 +2,7 @@
 //! nodes it also switches the metadata group between three and five voters.
 
 use crate::random::Odds;
+use raftline_shard::controller::internal_topics::{GROUPS, TRANSACTIONS};
 use raftline_shard::types::Pinning;
 use std::time::Duration;
 
@@ -15,8 +16,8 @@ use crate::plan::{Fault, Plan};
 /// A client that sends random reassignments for the workload's topics.
 #[derive(Debug)]
 pub struct Reassigner {
-    /// The partition count of each topic.
-    topics: Vec<u32>,
+    /// The name and partition count of each topic to move. Runs with transactions also move both coordinators.
+    topics: Vec<(String, u32)>,
     /// The mean pause between two reassignments.
     pause: Duration,
     /// The smallest replica count to request.
@@ -32,8 +33,10 @@ impl Reassigner {
     pub fn new(plan: &Plan, pause: Duration) -> Self {
         // With fewer than three replicas, a corrupt or lost one may hold the only copy of a record.
         let replicas_min = if plan.has(Fault::Rot) { 3 } else { 1 };
+        let topics = plan.topics.iter().zip(1..).map(|(count, number)| (format!("topic-{number}"), *count));
+        let coordinators = plan.transactions.into_iter().flat_map(|_| [GROUPS.name, TRANSACTIONS.name]);
         let (topics, wants_witnesses) = (
-            plan.topics.clone(),
+            topics.chain(coordinators.map(|name| (name.to_owned(), 1))).collect(),
             ![Fault::Rot, Fault::LostDisk, Fault::LostVotes].into_iter().any(|fault| plan.has(fault)),
         );
         Self { topics, pause, replicas_min, wants_witnesses, leader: None, next_tag: 0 }
@@ -55,8 +58,8 @@ impl Reassigner {
     }
 
     fn draw_move(&self, around: &mut ClientEnv<'_>) -> ControllerCommand {
-        let topic = around.rng.index_through(self.topics.len() - 1);
-        let partitions = u64::from(self.topics[topic]);
+        let (name, partitions) = &self.topics[around.rng.index_through(self.topics.len() - 1)];
+        let partitions = u64::from(*partitions);
         let index = PartitionIndex(u32::try_from(around.rng.between(0, partitions - 1)).expect("few"));
         let mut replicas = around.nodes.to_vec();
         around.rng.shuffle(&mut replicas);
@@ -70,7 +73,7 @@ impl Reassigner {
         replicas.truncate(if count == 0 { 0 } else { with_records });
         replicas.extend(witness);
         ControllerCommand::PlacePartition {
-            name: format!("topic-{}", topic + 1),
+            name: name.clone(),
             index,
             replicas,
             witness,

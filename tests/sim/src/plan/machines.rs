@@ -1,4 +1,4 @@
-//! The parts of a plan that concern state machines: consumer groups and tables.
+//! The parts of a plan that concern state machines: consumer groups, tables and transactions.
 
 use std::time::Duration;
 
@@ -31,17 +31,54 @@ pub struct TableLoad {
     pub tombstone_ms: u64,
 }
 
+/// The settings of the transactional applications, which write to all topics of the plan.
+#[derive(Clone, Copy, Debug)]
+pub struct TransactionLoad {
+    /// The number of transactional ids. They alternate between the two transaction versions.
+    pub applications: u64,
+    /// The mean pause between two transactions of an application.
+    pub pause: Duration,
+    /// The transaction timeout.
+    pub timeout: Duration,
+    /// The mean time until an application crashes.
+    pub lifetime: Duration,
+    /// The chance that a request or marker arrives once more, much later.
+    pub repeats: Odds,
+}
+
 impl Plan {
     /// In some runs, adds consumer groups that read the first topic.
     pub(super) fn draw_consumer_groups(&mut self, rng: &mut Random) {
         if rng.hit(Odds::percent(25)) {
-            self.grouping = Some(Grouping {
-                members: u32::try_from(rng.between(1, 3)).expect("few"),
-                partitions: self.topics.first().map_or(1, |count| i32::try_from(*count).expect("few")),
-                session: (self.timings.heartbeat_timeout + self.timings.election_max) * 3,
-                heartbeats: self.load.pause,
-                snapshot_after: rng.between(5, 60),
-            });
+            self.grouping = Some(self.draw_grouping(rng));
+        }
+    }
+
+    /// In some runs, adds transactional applications, and a group coordinator for their offsets. The long runs have
+    /// none, for the same reason that they have no table.
+    pub(super) fn draw_transactions(&mut self, rng: &mut Random) {
+        if self.is_watched || !rng.hit(Odds::percent(30)) {
+            return;
+        }
+        self.transactions = Some(TransactionLoad {
+            applications: rng.between(2, 4),
+            pause: rng.span(self.load.pause / 4, self.load.pause),
+            timeout: rng.span(Duration::from_millis(500), Duration::from_millis(1500)),
+            lifetime: rng.span(self.safety / 5, self.safety),
+            repeats: Odds::percent(*rng.pick(&[0, 2, 5, 15]).expect("not empty")),
+        });
+        self.grouping = self.grouping.or(Some(Grouping { members: 0, ..self.draw_grouping(rng) }));
+        let interval = rng.span(Duration::from_millis(100), Duration::from_millis(500));
+        self.timings.retention_interval = self.timings.retention_interval.min(interval);
+    }
+
+    fn draw_grouping(&self, rng: &mut Random) -> Grouping {
+        Grouping {
+            members: u32::try_from(rng.between(1, 3)).expect("few"),
+            partitions: self.topics.first().map_or(1, |count| i32::try_from(*count).expect("few")),
+            session: (self.timings.heartbeat_timeout + self.timings.election_max) * 3,
+            heartbeats: self.load.pause,
+            snapshot_after: rng.between(5, 60),
         }
     }
 

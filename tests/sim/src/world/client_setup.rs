@@ -2,6 +2,7 @@
 
 use raftline_proto::ids::TopicId;
 use raftline_proto::metadata::BrokerRecord;
+use raftline_proto::transactions::Isolation;
 use raftline_shard::controller::internal_topics::GROUPS;
 use raftline_shard::topic_configs::Cleanup;
 use raftline_shard::types::{ControllerCommand, Durability};
@@ -76,6 +77,7 @@ impl World {
             .chain(counted)
             .chain(creations)
             .chain(internal)
+            .chain(self.transaction_state_creation(replication))
             .chain(self.table_creation(replication))
             .collect();
         self.add_client(Client::Admin(Admin::new(commands)));
@@ -144,15 +146,24 @@ impl World {
                 };
                 self.add_client(Client::Producer(Producer::new(habits, self.heap.now())));
             }
-            for _ in 0..load.consumers {
-                let may_go = erasures.is_some() || outlives;
-                let lasting = if may_go { RecordLifetime::Deletable } else { RecordLifetime::Permanent };
-                self.add_client(Client::Consumer(Consumer::new(group, self.heap.now(), lasting)));
+            let may_go = erasures.is_some() || outlives;
+            let lasting = if may_go { RecordLifetime::Deletable } else { RecordLifetime::Permanent };
+            let committed = self.plan.transactions.map(|_| Isolation::ReadCommitted);
+            for isolation in [Isolation::ReadUncommitted].into_iter().chain(committed) {
+                for _ in 0..load.consumers {
+                    self.add_client(Client::Consumer(Consumer::new(
+                        group,
+                        self.heap.now(),
+                        lasting,
+                        isolation,
+                    )));
+                }
+                self.add_client(Client::OffsetProber(OffsetProber::new(group, load.pause * 2, isolation)));
             }
-            self.add_client(Client::OffsetProber(OffsetProber::new(group, load.pause * 2)));
             if let Some(pause) = erasures {
                 self.add_client(Client::RecordDeleter(RecordDeleter::new(group, pause)));
             }
         }
+        self.add_transactional_apps();
     }
 }

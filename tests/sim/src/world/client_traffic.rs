@@ -1,27 +1,28 @@
 //! Carries the traffic of the clients. Messages on a connection stay in order, and are lost if the node
 //! dies.
 
-use raftline_proto::transactions::Isolation;
-use raftline_shard::types::Precondition;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftline_executor::payload::{OutReply, Payload};
+use bytes::Bytes;
+use raftline_executor::payload::{FetchedBatches, OutReply, Payload};
+use raftline_proto::entry::BatchInfo;
 use raftline_proto::ids::{GroupId, Index, NodeId, Term, TopicId};
 use raftline_proto::producers::SEQUENCE_MAX;
 use raftline_proto::time::Monotonic;
-use raftline_shard::controller::internal_topics::GROUPS;
+use raftline_proto::transactions::BatchRole;
+use raftline_shard::controller::internal_topics::{GROUPS, InternalTopic, TRANSACTIONS};
 use raftline_shard::image::{MetadataImage, Schemas, TopicImage};
 use raftline_shard::topic_configs::Cleanup;
 use raftline_shard::topic_configs::tables::is_table;
 use raftline_shard::types::{
-    ControllerCommand, ControllerReply, Durability, Event, FetchError, FetchRequest, ProduceError,
-    ProduceRequest, Reply, RequestId, ServedBy,
+    ControllerCommand, ControllerReply, Durability, EmptyFetch, Event, FetchError, FetchRequest,
+    Precondition, ProduceError, ProduceRequest, Reply, RequestId, ServedBy,
 };
 
 use super::machines::MachineInput;
-use super::requests::{GroupCommit, Pending, RequestInfo, Requester, committed_by};
+use super::requests::{FetchInfo, GroupCommit, Pending, RequestInfo, Requester, committed_by};
 use super::{Step, World};
 use crate::clients::topic_admin::FIRST_EXTRA_TOPIC;
 use crate::clients::{Call, Client, ClientEnv, ClientOutput, Request, Response};
@@ -134,7 +135,9 @@ impl ClientPool {
             self.image = image.clone();
         }
         let is_used = |topic: &&Arc<TopicImage>| {
-            topic.id < FIRST_EXTRA_TOPIC && topic.name != GROUPS.name && !is_table(&topic.configs)
+            topic.id < FIRST_EXTRA_TOPIC
+                && InternalTopic::named(&topic.name).is_none()
+                && !is_table(&topic.configs)
         };
         for topic in image.topics.iter().filter(is_used) {
             for partition in &topic.partitions {
@@ -225,6 +228,10 @@ impl World {
         let mut wishes = ClientOutput::default();
         let Some(client) = users.clients.get_mut(number) else { return };
         act(client, &mut around, &mut wishes);
+        for (transaction, step) in wishes.facts {
+            self.trace(Place::WORLD, "transaction", transaction, || format!("{transaction}: {step:?}"));
+            self.judge.fact(&Fact::Transaction(transaction, step));
+        }
         for call in wishes.calls {
             // Never delay group requests: a late commit would move the offset back, as it does in Kafka.
             let straggles = self.faults_ended_at.is_none()
@@ -255,7 +262,9 @@ impl World {
             self.send_back(client, to, tag, None);
             return;
         };
-        if matches!(ask, Request::Group(_) | Request::Table(_)) && node.paused_until > now {
+        if matches!(ask, Request::Group(_) | Request::Table(_) | Request::Transactional(_))
+            && node.paused_until > now
+        {
             // Hold the request until the node resumes, and keep later ones behind it.
             let resumed =
                 self.users.arrival(node.paused_until, client, to, Direction::ToNode, Duration::ZERO);
@@ -264,34 +273,27 @@ impl World {
             return;
         }
         let clocks = node.clocks(now);
+        let ask = match ask {
+            Request::Produce { group, batch, info, durability } => {
+                return self.produce(
+                    life,
+                    (client, tag),
+                    (group, batch, info),
+                    durability,
+                    Precondition::None,
+                );
+            }
+            Request::Transactional(asked) => {
+                return self.on_transactional_request(life, (client, tag), asked);
+            }
+            other => other,
+        };
         let request = self.next_request();
         let asker = |commits| Requester::Client { number: client, tag, commits };
         let deadline = clocks.monotonic + self.users.load.patience;
         let (shard, asked, event) = match ask {
-            Request::Produce { group, batch, info, durability } => {
-                let content = self.report_batch(to, &batch);
-                let asked = RequestInfo::Produce { group, content, info, durability };
-                self.trace(Place::at(to, group), "produce", content, || {
-                    format!(
-                        "client {client} batch {content:016x}, {} records, {:?}",
-                        info.record_count, info.producer
-                    )
-                });
-                let payload = Payload::Batch(batch);
-                let (in_term, batch) = (None, info);
-                let produce = ProduceRequest {
-                    request,
-                    group,
-                    in_term,
-                    batch,
-                    durability,
-                    deadline,
-                    precondition: Precondition::None,
-                };
-                let event = Event::Produce { produce, payload };
-                (self.shard_of(group), asked, event)
-            }
-            Request::Fetch { group, from, known_term, bytes_min, bytes_max, wait } => {
+            Request::Produce { .. } | Request::Transactional(_) => unreachable!("handled above"),
+            Request::Fetch { group, from, known_term, bytes_min, bytes_max, wait, isolation } => {
                 let deadline = clocks.monotonic + wait;
                 // Clients with even indexes may also read from followers, including former leaders.
                 let served_by =
@@ -305,9 +307,13 @@ impl World {
                     deadline,
                     served_by,
                     known_term,
-                    isolation: Isolation::ReadUncommitted,
+                    isolation,
                 });
-                (self.shard_of(group), RequestInfo::Fetch { group, from, served_by }, event)
+                (
+                    self.shard_of(group),
+                    RequestInfo::Fetch(FetchInfo { group, from, served_by, isolation }),
+                    event,
+                )
             }
             Request::Offset { group, query } => {
                 let event = self.ask_offset(request, group, query);
@@ -341,6 +347,36 @@ impl World {
         };
         self.add_pending(request, asker(None), life, asked);
         self.deliver(to, shard, event);
+    }
+
+    /// Passes a client's batch to the shard that holds its partition.
+    pub(super) fn produce(
+        &mut self,
+        life: Life,
+        (client, tag): (usize, u64),
+        (group, batch, info): (GroupId, Bytes, BatchInfo),
+        durability: Durability,
+        precondition: Precondition,
+    ) {
+        let Some(now) = self.clocks(life) else { return };
+        let (request, content) = (self.next_request(), self.report_batch(life.node, &batch));
+        self.trace(Place::at(life.node, group), "produce", content, || {
+            format!(
+                "client {client} batch {content:016x}, {} records, {:?}",
+                info.record_count, info.producer
+            )
+        });
+        let promised = if info.role == BatchRole::Plain { durability } else { Durability::Quorum };
+        let asked = RequestInfo::Produce { group, content, info, durability: promised };
+        self.add_pending(request, Requester::Client { number: client, tag, commits: None }, life, asked);
+        let deadline = now.monotonic + self.users.load.patience;
+        let produce =
+            ProduceRequest { request, group, in_term: None, batch: info, durability, deadline, precondition };
+        self.deliver(
+            life.node,
+            self.shard_of(group),
+            Event::Produce { produce, payload: Payload::Batch(batch) },
+        );
     }
 
     /// Reports a reply to the checkers as it leaves the node, then routes it to the sender of the request.
@@ -392,6 +428,7 @@ impl World {
                 let (digest, asker) = match pending.asker {
                     Requester::Client { number, .. } => (number as u64, format!("client {number}")),
                     Requester::Machine { number, .. } => (number, "a state machine".to_owned()),
+                    Requester::Relay(_) | Requester::FinalRead(_) => (0, "a broker".to_owned()),
                 };
                 let now = self.heap.now();
                 self.judge.trace.event(now, place, "refuse", digest, || format!("{asker}: {error:?}"));
@@ -407,7 +444,7 @@ impl World {
                 self.judge.fact(&Fact::Deleted { group, start_offset });
             }
             (
-                RequestInfo::Fetch { group, from, .. },
+                RequestInfo::Fetch(FetchInfo { group, from, .. }),
                 OutReply::Shard(Reply::Fetched(Err(FetchError::OffsetOutOfRange { start_offset, .. }))),
             ) if start_offset > from => {
                 let (group, start_offset) = (*group, *start_offset);
@@ -425,19 +462,15 @@ impl World {
                 let (group, query) = (*group, *query);
                 self.report_offset(life, (request, pending.since), group, query, &reply);
             }
-            (RequestInfo::Fetch { group, from, served_by }, OutReply::Shard(Reply::Fetched(Ok(empty)))) => {
-                let (group, from, high_watermark) = (*group, *from, empty.high_watermark);
-                self.judge.fact(&Fact::Served {
-                    life,
-                    group,
-                    from,
-                    high_watermark,
-                    batches: &[],
-                    served_by: *served_by,
-                });
+            (RequestInfo::Fetch(asked), OutReply::Shard(Reply::Fetched(Ok(empty)))) => {
+                let EmptyFetch { start_offset, high_watermark, last_stable_offset } = *empty;
+                let (batches, aborted) = Default::default();
+                let fetched =
+                    FetchedBatches { batches, aborted, start_offset, high_watermark, last_stable_offset };
+                self.report_served(life, *asked, &fetched, &[]);
             }
-            (RequestInfo::Fetch { group, from, served_by }, OutReply::Fetched(fetched)) => {
-                self.report_fetch(life, *group, (*from, *served_by), fetched, pending.since);
+            (RequestInfo::Fetch(asked), OutReply::Fetched(fetched)) => {
+                self.report_fetch(life, *asked, fetched, pending.since);
             }
             _ => {}
         }
@@ -451,12 +484,20 @@ impl World {
                 let (at, input) = (self.heap.now() + lag, MachineInput::Reply(ticket, Box::new(reply)));
                 self.heap.push(at, Step::MachineInput { life, group, number, input });
             }
+            Requester::Relay(relay) => self.relay_shard_reply(*relay, reply),
+            Requester::FinalRead(group) => self.on_final_read(life, group, &reply),
         }
     }
 
-    /// Sends a request to transfer a random partition's leadership.
+    /// Sends a request to transfer a random partition's leadership. In runs with transactions, that includes the
+    /// partitions of both coordinators.
     pub(super) fn ask_for_transfer(&mut self) {
-        let groups = self.users.served.clone();
+        let mut groups = self.users.served.clone();
+        if self.plan.transactions.is_some() {
+            groups.extend(
+                [GROUPS.name, TRANSACTIONS.name].into_iter().filter_map(|name| self.internal_group(name)),
+            );
+        }
         let (Some(group), Some(to)) = (self.rng.pick(&groups).copied(), self.leader_of(&groups)) else {
             return;
         };
@@ -464,7 +505,8 @@ impl World {
         self.request(REPORTER, call);
     }
 
-    fn leader_of(&mut self, groups: &[GroupId]) -> Option<NodeId> {
+    /// Picks a node that believes that it leads one of `groups`.
+    pub(super) fn leader_of(&mut self, groups: &[GroupId]) -> Option<NodeId> {
         let leaders: Vec<NodeId> = self
             .views
             .iter()

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use raftline_executor::CompactionJob;
 use raftline_proto::ids::{GroupId, Index};
+use raftline_proto::transactions::BatchRole;
 use raftline_storage::SimDisk;
 
 use super::log_view::held;
@@ -78,6 +79,22 @@ impl World {
         }
         if clean.tombstones_before.0 > 0 {
             self.mark(Mark::TombstonesDropped);
+        }
+        let ledger = self.judge.checks.ledger();
+        let compacted =
+            ledger.entries(group).iter().map(|it| &it.digest).take_while(|it| it.id().index <= clean.through);
+        for entry in compacted
+            .filter(|it| it.header.base_offset >= start && !records.contains_key(&it.header.base_offset))
+        {
+            match entry.role {
+                BatchRole::Marker(_) => self.judge.marks.hit(Mark::MarkerCompacted),
+                BatchRole::Transactional
+                    if ledger.transactions(group).is_aborted(entry.header.base_offset) =>
+                {
+                    self.judge.marks.hit(Mark::AbortedCompacted);
+                }
+                BatchRole::Transactional | BatchRole::Plain => {}
+            }
         }
         let digest = clean.through.0 ^ clean.tombstones_before.0 << 32;
         self.trace(Place::at(life.node, group), "compacted", digest, || {

@@ -6,8 +6,9 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
-use raftline_proto::ids::{GroupId, Index, NodeId};
+use raftline_proto::ids::{GroupId, Index, NodeId, Offset};
 use raftline_proto::time::Monotonic;
+use raftline_proto::transactions::Isolation;
 use raftline_raft::limits::TORN_WAIT;
 use raftline_raft::types::Role;
 use raftline_storage::Disk;
@@ -107,7 +108,9 @@ impl World {
             complaint = self.recovery_blocker();
         }
         let took = self.heap.now().since(begun);
+        self.read_every_replica();
         self.check_idle();
+        self.judge.fact(&Fact::Settled);
         self.final_facts();
         self.report_tables();
         took
@@ -128,7 +131,7 @@ impl World {
         }
     }
 
-    fn advance(&mut self, span: Duration) {
+    pub(super) fn advance(&mut self, span: Duration) {
         let until = self.heap.now() + span;
         // Schedule a dummy event, so that the clock advances even if nothing else happens.
         self.heap.push(until, Step::Client { client: usize::MAX, at: until });
@@ -159,7 +162,11 @@ impl World {
             match client {
                 Client::Producer(producer) if !producer.is_satisfied() => return Some(producer.describe()),
                 Client::Consumer(consumer) => {
-                    let committed = self.judge.checks.ledger().next_offset(consumer.group());
+                    let ledger = self.judge.checks.ledger();
+                    let committed = match consumer.isolation() {
+                        Isolation::ReadUncommitted => ledger.next_offset(consumer.group()),
+                        Isolation::ReadCommitted => ledger.stable_offset(consumer.group(), Offset::ZERO),
+                    };
                     if consumer.next() < committed {
                         return Some(format!(
                             "a consumer of group {} has come to offset {} of {committed}",
@@ -173,6 +180,7 @@ impl World {
                 }
                 Client::Member(member) if !member.is_done() => return Some(member.describe()),
                 Client::TableUser(user) if user.unserved().is_some() => return user.unserved(),
+                Client::TransactionalApp(app) if app.unfinished().is_some() => return app.unfinished(),
                 Client::Registrar(registrar) => {
                     if let Some(missing) = registrar.missing(&self.users.image().schemas) {
                         return Some(missing);
@@ -181,6 +189,7 @@ impl World {
                 Client::Producer(_)
                 | Client::Member(_)
                 | Client::TableUser(_)
+                | Client::TransactionalApp(_)
                 | Client::Admin(_)
                 | Client::RecordDeleter(_)
                 | Client::OffsetProber(_)
@@ -205,6 +214,7 @@ impl World {
             .or_else(|| self.undetected_corruption())
             .or_else(|| self.uncompacted())
             .or_else(|| self.unsettled_table())
+            .or_else(|| self.incomplete_transaction())
     }
 
     fn lagging_replica(&mut self) -> Option<String> {
@@ -291,7 +301,7 @@ impl World {
     /// possibly a vote, and the second records that the vote was fsynced.
     fn check_idle(&mut self) {
         self.advance(self.plan.timings.commit_hint_interval * 2 + Duration::from_millis(2500));
-        if self.plan.upkeep.removes_records() {
+        if self.plan.upkeep.removes_records() || self.plan.transactions.is_some() {
             // Wait for cleanup of tombstones that have just expired and segments that were just sealed.
             self.advance(self.plan.timings.retention_interval * 4 + Duration::from_secs(2));
         }
@@ -349,6 +359,10 @@ impl World {
             }
             let start_offset = described.start_offset;
             self.judge.fact(&Fact::FinalStart { life: view.life, group, start_offset });
+            if self.users.served.contains(&group) {
+                let last_stable_offset = described.last_stable_offset();
+                self.judge.fact(&Fact::FinalStable { life: view.life, group, last_stable_offset });
+            }
             self.report_final_size(view.life, shard, group);
             self.report_contents(view.life, shard, group);
             self.report_producers(view.life, shard, group, described.term);

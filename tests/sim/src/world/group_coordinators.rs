@@ -74,8 +74,13 @@ impl World {
 
     /// Sends a coordinator's response, if the request is still pending.
     fn respond_to_member(&mut self, life: Life, request: RequestId, answer: Answer) {
-        let Some(Requester::Client { number, tag, commits }) = self.take_pending(request) else { return };
+        let Some(asker) = self.take_pending(request) else { return };
         self.trace(Place::on(life.node), "answered", request.0, || format!("{answer:?}"));
+        let (number, tag, commits) = match asker {
+            Requester::Client { number, tag, commits } => (number, tag, commits),
+            Requester::Relay(relay) => return self.relay_group_answer(*relay, answer),
+            Requester::Machine { .. } | Requester::FinalRead(_) => return,
+        };
         if let (Some(commit), Ok(GroupResponse::Partitions(outcomes))) = (&commits, &answer)
             && outcomes.iter().all(|outcome| outcome.error.is_none())
         {

@@ -9,6 +9,7 @@ use raftline_proto::batch::{self, BatchHeader, BatchView, STAMP_BYTES};
 use raftline_proto::command::Command;
 use raftline_proto::entry::{EntryHeader, EntryKind, HEADER_BYTES};
 use raftline_proto::ids::{EntryId, GroupId, Index, Membership, NodeId, Offset, Term};
+use raftline_proto::transactions::BatchRole;
 use raftline_storage::{Log, SimDisk};
 
 use crate::facts::{CommandFact, Digest, Life, RecordFact, Rule, ServedBatch};
@@ -135,17 +136,24 @@ pub fn digests(bytes: &[u8]) -> Result<Vec<Digest>, String> {
 pub fn digest(header: EntryHeader, entry: &[u8]) -> Result<Digest, String> {
     EntryHeader::verify(entry).map_err(|error| error.to_string())?;
     let payload = &entry[HEADER_BYTES..];
-    let (content, producer, records) = match header.kind {
+    let (content, producer, role, records) = match header.kind {
         EntryKind::Data => {
             let batch = BatchHeader::decode(payload).map_err(|error| error.to_string())?;
-            (content_of(payload), batch.producer, batch.record_count)
+            let role = match (batch.attributes.is_control(), batch.attributes.is_transactional()) {
+                (true, _) => BatchRole::Marker(
+                    batch::marker::decode(&batch, payload).map_err(|error| error.to_string())?,
+                ),
+                (false, true) => BatchRole::Transactional,
+                (false, false) => BatchRole::Plain,
+            };
+            (content_of(payload), batch.producer, role, batch.record_count)
         }
         EntryKind::NoOp
         | EntryKind::Membership
         | EntryKind::Metadata
         | EntryKind::Command
         | EntryKind::Gap
-        | EntryKind::Snapshot => (0, None, 0),
+        | EntryKind::Snapshot => (0, None, BatchRole::Plain, 0),
     };
     let (rule, told) = match header.kind {
         EntryKind::Command => match Command::decode(payload).map_err(|error| error.to_string())? {
@@ -158,7 +166,7 @@ pub fn digest(header: EntryHeader, entry: &[u8]) -> Result<Digest, String> {
         },
         _ => (None, None),
     };
-    Ok(Digest { header, bytes: hash(entry), content, producer, records, rule, told })
+    Ok(Digest { header, bytes: hash(entry), content, producer, role, records, rule, told })
 }
 
 /// Hashes a batch without the fields that the leader sets, so that the result matches the producer's original.

@@ -12,13 +12,15 @@ use raftline_machines::consumer_groups::Groups;
 use raftline_machines::machine::{EncodedRecord, Freshness, Machine, RuntimeConfig};
 use raftline_machines::runtime::{Action, Actions, LogReply, LogRequest, Runtime, RuntimeEvent, Ticket};
 use raftline_machines::tables::Table;
+use raftline_machines::transactions::Transactions;
 use raftline_proto::ids::{GroupId, NodeId, Term};
 use raftline_proto::time::{Monotonic, Now};
 use raftline_raft::types::Role;
 use raftline_shard::image::{MetadataImage, TopicImage, Topics};
 use raftline_shard::types::{Event, FetchRequest, ProduceError, RequestId};
 
-use super::requests::{RequestInfo, Requester};
+use super::requests::{FetchInfo, RequestInfo, Requester};
+use super::transaction_relay::Caller;
 use super::{Step, World};
 use crate::facts::Life;
 use crate::plan::Plan;
@@ -55,6 +57,7 @@ pub struct Machines {
     roles: BTreeMap<GroupId, Leadership>,
     pub(super) groups: BTreeMap<GroupId, HostedMachine<Groups>>,
     pub(super) tables: BTreeMap<GroupId, HostedMachine<Table>>,
+    pub(super) transactions: BTreeMap<GroupId, HostedMachine<Transactions>>,
 }
 
 /// A replica's term, the leader that it knows, and its own role.
@@ -62,7 +65,8 @@ type Leadership = (Term, Option<NodeId>, Role);
 
 impl fmt::Debug for Machines {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_list().entries(self.groups.keys().chain(self.tables.keys())).finish()
+        let groups = self.groups.keys().chain(self.tables.keys()).chain(self.transactions.keys());
+        formatter.debug_list().entries(groups).finish()
     }
 }
 
@@ -85,6 +89,8 @@ pub enum MachineInput {
     Reply(Ticket, Box<OutReply>),
     /// A request to the log that was held back, as if the machine's thread had stalled.
     Delayed(Ticket, LogRequest),
+    /// The result of a call to another partition: true if it succeeded.
+    CallReturned(Ticket, bool),
     /// A timer fired. The value is the time for which it was scheduled.
     Tick(Monotonic),
 }
@@ -117,9 +123,15 @@ impl World {
         }
     }
 
+    /// Returns the leader of `group` according to the process's own replica.
+    pub(super) fn known_leader(&mut self, life: Life, group: GroupId) -> Option<NodeId> {
+        self.machines(life)?.roles.get(&group).and_then(|(_, leader, _)| *leader)
+    }
+
     fn update_machines(&mut self, life: Life) {
         self.reconcile::<Groups>(life);
         self.reconcile::<Table>(life);
+        self.reconcile::<Transactions>(life);
     }
 
     /// Starts and stops machines to match the node's replicas, and reports topic and leader changes to them.
@@ -170,8 +182,8 @@ impl World {
     fn stop_machine<M: Simulated>(&mut self, life: Life, group: GroupId) {
         let stopped = self.machines(life).and_then(|machines| M::running(machines).remove(&group));
         for request in stopped.into_iter().flat_map(|hosted| hosted.waiting) {
-            if let Some(Requester::Client { number, tag, .. }) = self.take_pending(request) {
-                self.send_back(number, life.node, tag, None);
+            if let Some(asker) = self.take_pending(request) {
+                self.disconnect(asker, life.node);
             }
         }
     }
@@ -213,6 +225,8 @@ impl World {
             self.handle_input::<Groups>(life, group, input, is_doubted);
         } else if self.hosted::<Table>(life, group).is_some_and(|hosted| hosted.number == number) {
             self.handle_input::<Table>(life, group, input, is_doubted);
+        } else if self.hosted::<Transactions>(life, group).is_some_and(|hosted| hosted.number == number) {
+            self.handle_input::<Transactions>(life, group, input, is_doubted);
         }
     }
 
@@ -228,6 +242,11 @@ impl World {
             MachineInput::Reply(ticket, reply) => {
                 self.with_machine::<M>(life, group, |hosted, now, actions| {
                     machine_log::answered(&mut hosted.runtime, now, (ticket, *reply), actions);
+                })
+            }
+            MachineInput::CallReturned(ticket, succeeded) => {
+                self.with_machine::<M>(life, group, |hosted, now, actions| {
+                    hosted.runtime.call_returned(now, ticket, succeeded, actions);
                 })
             }
             MachineInput::Tick(at) => self.with_machine::<M>(life, group, |hosted, now, actions| {
@@ -258,7 +277,11 @@ impl World {
                     self.hosted::<M>(life, group).map(|hosted| hosted.waiting.remove(&request));
                     M::respond(self, life, request, answer);
                 }
-                Action::Call(..) => unreachable!("no simulated machine makes calls"),
+                Action::Call(ticket, call) => {
+                    if let Some(number) = self.hosted::<M>(life, group).map(|hosted| hosted.number) {
+                        self.send_call(Caller { life, group, number, ticket }, call);
+                    }
+                }
                 Action::Report(event) => {
                     self.trace(Place::at(life.node, group), "machine", 0, || format!("{event:?}"));
                     M::mark(self, &event);
@@ -334,14 +357,14 @@ impl World {
                 let (group, durability) = (produce.group, produce.durability);
                 RequestInfo::Produce { group, content, info: produce.batch, durability }
             }
-            Event::Fetch(FetchRequest { group, from, served_by, .. }) => {
-                RequestInfo::Fetch { group: *group, from: *from, served_by: *served_by }
+            &Event::Fetch(FetchRequest { group, from, served_by, isolation, .. }) => {
+                RequestInfo::Fetch(FetchInfo { group, from, served_by, isolation })
             }
             _ => RequestInfo::Other,
         }
     }
 
-    fn clocks(&self, life: Life) -> Option<Now> {
+    pub(super) fn clocks(&self, life: Life) -> Option<Now> {
         let node = self.nodes.get(&life.node).filter(|node| node.life() == Some(life))?;
         Some(node.clocks(self.heap.now()))
     }

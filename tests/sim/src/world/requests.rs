@@ -3,18 +3,21 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use raftline_executor::payload::FetchedBatches;
 use raftline_machines::consumer_groups::types::GroupRequest;
 use raftline_machines::runtime::Ticket;
 use raftline_proto::entry::BatchInfo;
-use raftline_proto::ids::{GroupId, NodeId};
+use raftline_proto::ids::{GroupId, NodeId, Offset};
 use raftline_proto::time::Monotonic;
+use raftline_proto::transactions::Isolation;
 use raftline_shard::types::{Durability, OffsetQuery, RequestId, ServedBy};
 
 use super::client_traffic::Direction;
 use super::log_view::{content_of, records, served};
+use super::transaction_relay::Relay;
 use super::{Step, World};
 use crate::clients::Response;
-use crate::facts::{Fact, Life, RecordFact};
+use crate::facts::{Fact, Life, RecordFact, ServedBatch};
 use crate::marks::Mark;
 use crate::trace::{Place, mix};
 
@@ -33,15 +36,28 @@ pub(super) enum Requester {
     Client { number: usize, tag: u64, commits: Option<GroupCommit> },
     /// A state machine. `number` is its instance id, and `group` is the Raft group of its partition.
     Machine { group: GroupId, number: u64, ticket: Ticket },
+    /// A broker's service that handles a transactional request or a marker.
+    Relay(Box<Relay>),
+    /// The simulator, which reads this Raft group's replica at the end of the run.
+    FinalRead(GroupId),
 }
 
 /// The details of a request that the checkers need when it is answered.
 pub(super) enum RequestInfo {
     Produce { group: GroupId, content: u64, info: BatchInfo, durability: Durability },
-    Fetch { group: GroupId, from: raftline_proto::ids::Offset, served_by: ServedBy },
+    Fetch(FetchInfo),
     Delete { group: GroupId },
     Offset { group: GroupId, query: OffsetQuery },
     Other,
+}
+
+/// The details of a fetch.
+#[derive(Clone, Copy)]
+pub(super) struct FetchInfo {
+    pub(super) group: GroupId,
+    pub(super) from: Offset,
+    pub(super) served_by: ServedBy,
+    pub(super) isolation: Isolation,
 }
 
 impl World {
@@ -83,11 +99,11 @@ impl World {
     pub(super) fn report_fetch(
         &mut self,
         life: Life,
-        group: GroupId,
-        (from, served_by): (raftline_proto::ids::Offset, ServedBy),
-        fetched: &raftline_executor::payload::FetchedBatches,
+        asked: FetchInfo,
+        fetched: &FetchedBatches,
         since: Monotonic,
     ) {
+        let FetchInfo { group, from, .. } = asked;
         let batches = match served(fetched) {
             Ok(batches) => batches,
             Err(reason) => {
@@ -107,7 +123,40 @@ impl World {
         self.trace(Place::at(life.node, group), "served", mix(from.0) ^ records, || {
             format!("{records} records from {from}, high watermark {high_watermark}")
         });
-        self.judge.fact(&Fact::Served { life, group, from, high_watermark, batches: &batches, served_by });
+        self.report_served(life, asked, fetched, &batches);
+    }
+
+    /// Reports a fetch's response to the checkers. `batches` summarises its batches.
+    pub(super) fn report_served(
+        &mut self,
+        life: Life,
+        asked: FetchInfo,
+        fetched: &FetchedBatches,
+        batches: &[ServedBatch],
+    ) {
+        let FetchInfo { group, from, served_by, isolation } = asked;
+        if isolation == Isolation::ReadCommitted {
+            self.report_committed_read(life, asked, fetched);
+        }
+        let (high_watermark, readable_end) = (fetched.high_watermark, fetched.readable_end(isolation));
+        self.judge.fact(&Fact::Served {
+            life,
+            group,
+            from,
+            high_watermark,
+            readable_end,
+            batches,
+            served_by,
+        });
+    }
+
+    /// Breaks the connection on which a request reached `node`.
+    pub(super) fn disconnect(&mut self, asker: Requester, node: NodeId) {
+        match asker {
+            Requester::Client { number, tag, .. } => self.send_back(number, node, tag, None),
+            Requester::Relay(relay) => self.fail_relay(*relay),
+            Requester::Machine { .. } | Requester::FinalRead(_) => {}
+        }
     }
 
     /// Sends a response, in order with earlier ones on that connection. `None` means that the connection broke.
@@ -130,8 +179,8 @@ impl World {
             .collect();
         for request in held {
             let Some(pending) = self.users.pending.remove(&request) else { continue };
-            if let (true, Requester::Client { number, tag, .. }) = (told, pending.asker) {
-                self.send_back(number, life.node, tag, None);
+            if told {
+                self.disconnect(pending.asker, life.node);
             }
         }
     }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use raftline_executor::payload::Payload;
 use raftline_proto::ids::{EntryId, GroupId, Index, Membership, NodeId, Term};
+use raftline_proto::transactions::BatchRole;
 use raftline_raft::types::Role;
 use raftline_shard::types::{Effect, Event, RepairOrder, ReplicaDescription};
 
@@ -99,6 +100,10 @@ impl World {
                 Effect::Truncate { group, from } => {
                     let Some(view) = self.views.get_mut(&(life.node, *group)) else { continue };
                     let commit = view.commit;
+                    let removed = view.range(*from, view.last().index.next());
+                    if removed.iter().any(|entry| matches!(entry.role, BatchRole::Marker(_))) {
+                        self.judge.marks.hit(Mark::MarkerTruncated);
+                    }
                     view.truncate(*from);
                     self.trace(Place::at(life.node, *group), "truncate", from.0, || format!("from {from}"));
                     self.judge.fact(&Fact::Truncated { life, group: *group, from: *from, commit });
