@@ -231,3 +231,22 @@ async fn transaction_survives_the_loss_of_its_leader_and_its_coordinator() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn each_batch_needs_the_permission_on_its_transactional_id() {
+    in_time(async {
+        let (mut broker, client) = start(1).await;
+        for resource in ["cluster", "topic:*", "transactional-id:x"] {
+            broker.ok(&["acl", "create", "ANONYMOUS", "all", resource], b"");
+        }
+        broker.kill();
+        broker.start_again(&["--acls", "enforce"]);
+        let mut producer = producer(&client, "x").await;
+        let transaction = producer.begin().await.unwrap();
+        write(&transaction, 0, "allowed").await;
+        broker.ok(&["acl", "delete", "ANONYMOUS", "all", "transactional-id:x"], b"");
+        let error = transaction.send(record(0, "denied")).await.unwrap().await.unwrap_err();
+        assert!(matches!(&error, DeliveryError::Refused { refusal, .. } if refusal.code == ErrorCode::NotAuthorized), "{error}");
+    })
+    .await;
+}

@@ -45,6 +45,7 @@ async fn batches_keep_their_order_and_markers_are_hidden() {
         for (invalid, code) in [
             (request("", producer, 0), ErrorCode::InvalidBatch),
             (request("x", None, 0), ErrorCode::InvalidBatch),
+            (request(&"x".repeat(1025), None, 0), ErrorCode::InvalidRequest),
             (request("other", producer, 0), ErrorCode::UnknownProducerId),
         ] {
             assert_eq!(stub.trace_produce(invalid).await.unwrap().into_inner().error.unwrap().code(), code);

@@ -6,7 +6,9 @@
 use super::{ProduceReader, ReplyResult};
 use crate::errors::{self, PartitionName};
 use crate::limits::PRODUCE_IN_FLIGHT_MAX;
+use raftline_machines::transactions::limits::ID_BYTES_MAX;
 use raftline_machines::transactions::record::Participant;
+use raftline_machines::transactions::types::TransactionError;
 use raftline_proto::api::{Error, ErrorCode, ProduceReply};
 use raftline_proto::entry::BatchInfo;
 use raftline_proto::ids::GroupId;
@@ -58,7 +60,8 @@ impl Admissions {
 /// Returns the producer of a transactional batch, or `None` for a plain batch.
 ///
 /// # Errors
-/// Fails unless the request has a transactional id exactly if its batch is transactional.
+/// Fails unless the request has a transactional id exactly if its batch is transactional. Also fails if
+/// the id is too long.
 pub(super) fn producer(
     place: PartitionName<'_>,
     info: &BatchInfo,
@@ -66,6 +69,8 @@ pub(super) fn producer(
 ) -> Result<Option<Producer>, Error> {
     let cause = match (info.role == BatchRole::Plain, id.is_empty(), info.producer) {
         (true, true, _) => return Ok(None),
+        // A waiting batch keeps its id in memory, where no budget counts it.
+        _ if id.len() > ID_BYTES_MAX => return Err(errors::transaction(id, TransactionError::InvalidId)),
         (false, false, Some(stamp)) => return Ok(Some(Producer { id: stamp.id, epoch: stamp.epoch })),
         (true, false, _) => "the request has a transactional id, but the batch is not transactional",
         (false, true, _) => "the batch is transactional, but the request has no transactional id",
