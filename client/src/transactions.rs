@@ -17,7 +17,7 @@ use crate::group_consumer::GroupConsumer;
 use crate::producer::Ticket;
 use crate::record::{Record, TopicPartition};
 use raftline_proto::ids::Offset;
-use session::Session;
+use session::ProducerSession;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,7 +42,7 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 #[derive(Debug)]
 pub struct TransactionalProducer {
     /// The lock is held by the current transaction, or by the task that aborts a dropped one.
-    session: Arc<Mutex<Session>>,
+    session: Arc<Mutex<ProducerSession>>,
     runtime: Handle,
 }
 
@@ -69,7 +69,7 @@ setters!(TransactionConfig { producer: ProducerConfig, timeout: Duration });
 #[must_use = "a transaction that is dropped without `commit` is aborted"]
 pub struct Transaction<'a> {
     /// Invariant: `None` only during `drop`.
-    session: Option<OwnedMutexGuard<Session>>,
+    session: Option<OwnedMutexGuard<ProducerSession>>,
     runtime: &'a Handle,
 }
 
@@ -79,7 +79,7 @@ impl TransactionalProducer {
         id: String,
         config: TransactionConfig,
     ) -> Result<Self, TransactionError> {
-        let session = Session::start(client, id, config).await?;
+        let session = ProducerSession::start(client, id, config).await?;
         Ok(Self { session: Arc::new(Mutex::new(session)), runtime: Handle::current() })
     }
 
@@ -163,11 +163,11 @@ impl Transaction<'_> {
         self.session_mut().abort().await
     }
 
-    fn session(&self) -> &Session {
+    fn session(&self) -> &ProducerSession {
         self.session.as_ref().expect("only `drop` takes the session")
     }
 
-    fn session_mut(&mut self) -> &mut Session {
+    fn session_mut(&mut self) -> &mut ProducerSession {
         self.session.as_mut().expect("only `drop` takes the session")
     }
 }

@@ -22,7 +22,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 #[derive(Debug)]
-pub(super) struct Session {
+pub(super) struct ProducerSession {
     admin: Admin,
     request_timeout: Duration,
     producer: Producer,
@@ -59,7 +59,7 @@ impl ProducerInterceptor for FirstFailure {
     }
 }
 
-impl Session {
+impl ProducerSession {
     pub(super) async fn start(
         client: &Client,
         id: String,
