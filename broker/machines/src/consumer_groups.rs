@@ -331,8 +331,8 @@ impl Machine for Groups {
         }
     }
 
-    fn roll_back(&mut self, now: Now, _: Abort, outputs: &mut Vec<GroupOutput>) {
-        self.discard_uncommitted(now, outputs);
+    fn roll_back(&mut self, now: Now, abort: Abort, outputs: &mut Vec<GroupOutput>) {
+        self.discard_uncommitted(now, abort, outputs);
     }
 
     /// Handles commit timeouts, session and rebalance timeouts, and offset expiry.

@@ -42,6 +42,8 @@ pub(super) struct PendingLog {
     pub transactional: PendingOffsets,
     /// The position after the last record of a pending offset.
     transactional_through: u64,
+    /// Whether discarded records of pending offsets may still commit. The next commit rules that out.
+    pub is_uncertain: bool,
 }
 
 /// A summary of the uncommitted records that were dropped after a rejected append.
@@ -156,7 +158,7 @@ impl PendingLog {
         if self.applied == self.appended {
             return false;
         }
-        self.applied += 1;
+        (self.applied, self.is_uncertain) = (self.applied + 1, false);
         if let GroupRecord::Offset { group, topic, partition, value: _ } = record {
             self.offset_applied(group, &(topic.clone(), *partition));
         } else if !matches!(record, GroupRecord::PendingOffset { .. })

@@ -6,6 +6,7 @@ use super::leader::{LeaderContext, ProtocolState};
 use super::limits::ROLLBACK_RETRY_DELAY;
 use super::pending_log::{CommitAction, DiscardedRecords};
 use super::types::{GroupError, GroupOutput, GroupResponse};
+use crate::machine::Abort;
 use alloc::vec::Vec;
 use raftline_proto::time::Now;
 
@@ -15,9 +16,10 @@ impl Groups {
     /// and the other waiting requests succeed.
     ///
     /// Heartbeats and offset fetches therefore keep working, and a member whose commits fail stays in its group.
-    pub(super) fn discard_uncommitted(&mut self, now: Now, outputs: &mut Vec<GroupOutput>) {
+    pub(super) fn discard_uncommitted(&mut self, now: Now, abort: Abort, outputs: &mut Vec<GroupOutput>) {
         let Some(mut leading) = self.leader_context(now, outputs) else { return };
         let refused = leading.turn.log.refuse(leading.store);
+        leading.turn.log.is_uncertain |= abort == Abort::Unknown && refused.has_transactional;
         for id in &refused.groups {
             leading.revert_group(id);
         }

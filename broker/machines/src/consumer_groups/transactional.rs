@@ -15,6 +15,7 @@ use super::store::OffsetKey;
 use super::types::{GroupError, GroupResponse, PendingProducer, VerifiedTransaction};
 use crate::machine::MarkerWrite;
 use alloc::collections::BTreeMap;
+use alloc::string::String;
 use alloc::vec::Vec;
 use raftline_proto::ids::ProducerId;
 use raftline_proto::time::Monotonic;
@@ -92,6 +93,12 @@ impl LeaderContext<'_> {
         }
         if serial == Serial::NONE && records.is_empty() {
             return self.turn.refuse(request, GroupError::InvalidTxnState);
+        }
+        if records.is_empty() && self.turn.log.is_uncertain {
+            // Offsets of this transaction may yet commit, and would never get another marker. Writing a record that
+            // changes nothing makes the answer wait for their outcome.
+            let key = PendingKey { group: String::new(), topic: String::new(), partition: -1, producer };
+            records.push(GroupRecord::PendingOffset { key, value: None });
         }
         if serial != Serial::NONE {
             self.markers.note(producer, serial, self.turn.now.monotonic);

@@ -14,4 +14,5 @@ mod offsets;
 mod random;
 mod random_requests;
 mod rejected_appends;
+mod transactional;
 mod world;

@@ -55,6 +55,9 @@ fn kafka_keys_are_not_mistaken_for_legacy_keys() {
         let (key, _) = record(&mut Random::new(seed)).encode(&|_| None);
         assert!(!is_earlier(&key), "seed {seed}");
     }
+    let (group, topic, producer) = ("g".into(), "t".into(), raftline_proto::ids::ProducerId(1));
+    let key = crate::consumer_groups::record::PendingKey { group, topic, partition: 0, producer };
+    assert!(!is_earlier(&GroupRecord::PendingOffset { key, value: None }.encode(&|_| None).0));
 }
 
 #[test]
