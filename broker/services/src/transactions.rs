@@ -183,11 +183,12 @@ impl TransactionCoordinators {
         })
     }
 
+    /// Returns `__transaction_state`, if it exists and the cluster's feature level allows its use.
     fn topic(&self) -> Option<Arc<TopicImage>> {
-        self.links
-            .view
-            .with_image(|image| image.topics.named(TRANSACTIONS.name).cloned())
-            .filter(|it| is_state_topic(it))
+        self.links.view.with_image(|image| {
+            let topic = image.topics.named(TRANSACTIONS.name)?;
+            (image.feature_level >= TRANSACTIONS_LEVEL && is_state_topic(topic)).then(|| Arc::clone(topic))
+        })
     }
 
     fn partition_of(&self, id: &str) -> Option<PartitionRecord> {

@@ -32,6 +32,7 @@ struct SessionPartition {
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Offsets {
     high_watermark: Option<Offset>,
+    last_stable: Option<Offset>,
     log_start: Option<Offset>,
 }
 
@@ -129,7 +130,11 @@ impl Session {
         let Some(place) = self.positions.get_mut(&key) else { return true };
         let Some(known) = self.partitions.get_mut(place) else { return true };
         let answer = &found.answer;
-        let offsets = Offsets { high_watermark: answer.high_watermark, log_start: answer.log_start_offset };
+        let offsets = Offsets {
+            high_watermark: answer.high_watermark,
+            last_stable: answer.last_stable_offset,
+            log_start: answer.log_start_offset,
+        };
         let is_error = answer.error != ErrorCode::None;
         let has_records = answer.records.iter().any(|records| !records.is_empty());
         let is_sent_on = answer.preferred_read_replica.is_some();
