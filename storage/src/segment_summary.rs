@@ -120,3 +120,90 @@ impl SummaryBuilder {
         outline
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use raftline_proto::batch::{Builder, Codec};
+    use raftline_proto::entry::ProducerBatch;
+    use raftline_proto::ids::{EntryId, GroupId, Offset, Term};
+    use raftline_proto::time::Timestamp;
+    use raftline_proto::transactions::Producer;
+
+    /// Returns the entry at `index`, in a log where three producers write records, commit and abort.
+    fn entry(index: u64) -> Entry {
+        let (draw, time) = (
+            index.wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(17).wrapping_mul(index) >> 40,
+            Timestamp(0),
+        );
+        let (id, epoch) = (ProducerId(draw % 3), 0);
+        let payload = if let kind @ 0..3 = draw / 3 % 12 {
+            let outcome = if kind == 0 { Outcome::Abort } else { Outcome::Commit };
+            marker::build(
+                Producer { id, epoch },
+                Marker { outcome, serial: Serial(1), coordinator_epoch: 0 },
+                time,
+            )
+            .0
+        } else {
+            let mut builder = Builder::new(Codec::None);
+            builder.set_producer(ProducerBatch { id, epoch, base_sequence: 0 });
+            builder.set_transactional();
+            builder.push(time, None, Some(&[0; 40]), &[]).expect("small");
+            builder.build()
+        };
+        let (id, base_offset) = (EntryId::new(Term(1), Index(index)), Offset(index));
+        let header = EntryHeader {
+            group: GroupId(1),
+            id,
+            kind: EntryKind::Data,
+            base_offset,
+            record_count: 1,
+            payload_bytes: 0,
+        };
+        (header, payload)
+    }
+
+    fn summary(entries: &[Entry]) -> SegmentSummary {
+        let mut builder = SummaryBuilder::default();
+        entries
+            .iter()
+            .for_each(|(header, payload)| builder.note_entry(*header, [&payload[..16], &payload[16..]]));
+        builder.finish()
+    }
+
+    /// Returns the first offset of each open transaction, and the range of each aborted one.
+    fn transactions(entries: &[Entry]) -> (BTreeMap<ProducerId, Offset>, Vec<(Offset, Offset)>) {
+        let (mut open, mut aborted) = (BTreeMap::new(), Vec::new());
+        for (header, payload) in entries {
+            let batch = BatchHeader::decode(payload).expect("a batch");
+            let id = batch.producer.expect("transactional").id;
+            if !batch.attributes.is_control() {
+                open.entry(id).or_insert(header.base_offset);
+            } else if let Some(first) = open.remove(&id)
+                && marker::decode(&batch, payload).expect("a whole marker").outcome == Outcome::Abort
+            {
+                aborted.push((first, header.base_offset));
+            }
+        }
+        (open, aborted)
+    }
+
+    #[test]
+    fn summaries_give_the_same_open_and_aborted_transactions_as_the_log() {
+        let log: Vec<Entry> = (1..=900).map(entry).collect();
+        assert!(transactions(&log).1.len() > 20 && summary(&log).len() < log.len() / 3);
+        for segment in [1, 2, 7, 30, 111, 450] {
+            let mut replayed = Vec::new();
+            for (nth, entries) in log.chunks(segment).enumerate() {
+                // A footer combines the scan of a segment's start with the summary that was collected for the rest.
+                let (scanned, drafted) = entries.split_at(entries.len() / 3);
+                replayed.extend(summary(&[scanned, &summary(drafted)].concat()));
+                let end = nth * segment + entries.len();
+                if segment > 2 || end % 50 == 0 {
+                    assert_eq!(transactions(&replayed), transactions(&log[..end]), "segments of {segment}");
+                }
+            }
+        }
+    }
+}

@@ -189,6 +189,20 @@ mod tests {
         response
     }
 
+    const ALL: Features = Features { has_transactions: true };
+
+    #[test]
+    fn transaction_version_appears_with_a_higher_features_epoch() {
+        let of =
+            |features| read(request(4, "kgo").encode_response(7, ErrorCode::None, 0, SERVED, features), 4);
+        let (before, after) = (of(Features::default()), of(ALL));
+        let has = |it: &ApiVersionsResponse| {
+            it.finalized_features.iter().any(|it| &*it.name == "transaction.version")
+        };
+        assert!(!has(&before) && has(&after));
+        assert!(before.finalized_features_epoch < after.finalized_features_epoch);
+    }
+
     fn lines(response: &ApiVersionsResponse) -> Vec<(i16, i16, i16)> {
         response.api_keys.iter().map(|line| (line.api_key, line.min_version, line.max_version)).collect()
     }
@@ -196,8 +210,10 @@ mod tests {
     #[test]
     fn response_decodes_in_every_version() {
         for version in 0..=4 {
-            let response =
-                read(request(version, "librdkafka").encode_response(7, ErrorCode::None, 0, SERVED), version);
+            let response = read(
+                request(version, "librdkafka").encode_response(7, ErrorCode::None, 0, SERVED, ALL),
+                version,
+            );
             assert_eq!(response.error_code, 0);
             assert_eq!(lines(&response), [(0, 0, 13), (1, 4, 11), (18, 0, 5)]);
             assert_eq!(response.supported_features.is_empty(), version < 4);
@@ -218,7 +234,7 @@ mod tests {
     fn java_clients_receive_the_metadata_version() {
         for version in [3, 4] {
             let response = read(
-                request(version, "apache-kafka-java").encode_response(7, ErrorCode::None, 0, SERVED),
+                request(version, "apache-kafka-java").encode_response(7, ErrorCode::None, 0, SERVED, ALL),
                 version,
             );
             let finalized =
@@ -246,7 +262,7 @@ mod tests {
             assert_eq!(request(3, name).check("", 1), ErrorCode::InvalidRequest, "{name}");
             assert_eq!(request(2, name).check("", 1), ErrorCode::None, "{name}");
         }
-        let refused = read(request(3, "").encode_response(7, ErrorCode::InvalidRequest, 0, SERVED), 3);
+        let refused = read(request(3, "").encode_response(7, ErrorCode::InvalidRequest, 0, SERVED, ALL), 3);
         assert_eq!((refused.error_code, lines(&refused).len()), (42, 0));
     }
 }

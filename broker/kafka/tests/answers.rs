@@ -51,6 +51,8 @@ fn every_response_round_trips_in_every_version() {
         JoinGroupResponse HeartbeatResponse LeaveGroupResponse SyncGroupResponse DescribeGroupsResponse
         ListGroupsResponse
         SaslHandshakeResponse CreateTopicsResponse DeleteTopicsResponse DeleteRecordsResponse
+        AddPartitionsToTxnResponse AddOffsetsToTxnResponse EndTxnResponse WriteTxnMarkersResponse
+        TxnOffsetCommitResponse DescribeProducersResponse DescribeTransactionsResponse ListTransactionsResponse
         InitProducerIdResponse OffsetForLeaderEpochResponse DescribeAclsResponse
         CreateAclsResponse DeleteAclsResponse DescribeConfigsResponse AlterConfigsResponse
         DescribeLogDirsResponse

@@ -36,6 +36,8 @@ fn encode(body: &Body, version: i16) -> Bytes {
         ListOffsets Metadata OffsetCommit OffsetFetch FindCoordinator JoinGroup Heartbeat LeaveGroup SyncGroup
         DescribeGroups ListGroups
         SaslHandshake CreateTopics DeleteTopics DeleteRecords InitProducerId
+        AddPartitionsToTxn AddOffsetsToTxn EndTxn WriteTxnMarkers TxnOffsetCommit
+        DescribeProducers DescribeTransactions ListTransactions
         OffsetForLeaderEpoch DescribeAcls CreateAcls DeleteAcls DescribeConfigs AlterConfigs DescribeLogDirs
         SaslAuthenticate CreatePartitions DeleteGroups
         ElectLeaders IncrementalAlterConfigs AlterPartitionReassignments ListPartitionReassignments OffsetDelete
@@ -133,6 +135,10 @@ fn undecodable(api: Api, version: i16, body: &Bytes) -> bool {
         DescribeGroups: DescribeGroupsRequest ListGroups: ListGroupsRequest
         SaslHandshake: SaslHandshakeRequest
         CreateTopics: CreateTopicsRequest DeleteTopics: DeleteTopicsRequest DeleteRecords: DeleteRecordsRequest
+        AddPartitionsToTxn: AddPartitionsToTxnRequest AddOffsetsToTxn: AddOffsetsToTxnRequest
+        EndTxn: EndTxnRequest WriteTxnMarkers: WriteTxnMarkersRequest
+        TxnOffsetCommit: TxnOffsetCommitRequest DescribeProducers: DescribeProducersRequest
+        DescribeTransactions: DescribeTransactionsRequest ListTransactions: ListTransactionsRequest
         InitProducerId: InitProducerIdRequest OffsetForLeaderEpoch: OffsetForLeaderEpochRequest
         DescribeAcls: DescribeAclsRequest CreateAcls: CreateAclsRequest DeleteAcls: DeleteAclsRequest
         DescribeConfigs: DescribeConfigsRequest AlterConfigs: AlterConfigsRequest

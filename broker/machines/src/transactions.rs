@@ -22,7 +22,7 @@ use crate::machine::{Abort, CallId, EncodedRecord, Expiry, Integrity, Machine, O
 use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
 use alloc::sync::Arc;
-use leader::{Leader, LeaderContext};
+use leader::{Coordinator, Leader};
 use limits::TransactionsConfig;
 use raftline_proto::batch::Record;
 use raftline_proto::ids::Term;
@@ -64,9 +64,9 @@ impl Transactions {
         };
     }
 
-    fn as_leader(&mut self, now: Now, outputs: &mut Outputs<Self>, act: impl FnOnce(&mut LeaderContext<'_>)) {
+    fn as_leader(&mut self, now: Now, outputs: &mut Outputs<Self>, act: impl FnOnce(&mut Coordinator<'_>)) {
         let Self { config, counts, committed, leader: Some(leader), .. } = self else { return };
-        act(&mut LeaderContext { now, config, counts, committed, leader, outputs });
+        act(&mut Coordinator { now, config, counts, committed, leader, outputs });
     }
 }
 

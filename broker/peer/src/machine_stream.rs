@@ -171,7 +171,7 @@ mod tests {
     #[test]
     fn a_late_reply_reaches_no_other_request() {
         let stream = MachineStream::new();
-        let (closer, ask) = (Closer(stream.clone()), || Box::pin(stream.ask(GroupId(1), Bytes::new())));
+        let (closer, ask) = (Closer(stream.clone()), || Box::pin(stream.ask(GroupId(1), (CallKind::Table, Bytes::new()))));
         let mut timed_out = ask();
         assert!(poll(&mut timed_out).is_pending());
         assert_eq!(send(&stream), [1]);
@@ -188,7 +188,7 @@ mod tests {
     #[test]
     fn only_an_unsent_request_may_be_repeated_after_the_stream_breaks() {
         let stream = MachineStream::new();
-        let ask = || Box::pin(stream.ask(GroupId(1), Bytes::new()));
+        let ask = || Box::pin(stream.ask(GroupId(1), (CallKind::Table, Bytes::new())));
         let (mut sent, mut unsent) = (ask(), ask());
         assert!(poll(&mut sent).is_pending());
         assert_eq!(send(&stream), [1]);

@@ -86,7 +86,7 @@ impl TransactionCall {
     }
 }
 
-/// Encodes a coordinator's answer.
+/// Returns the `TransactionReply` for another broker. Counts are never forwarded, and become an error.
 #[must_use]
 pub fn encode_answer(answer: TransactionAnswer) -> Bytes {
     let listing = |it: TransactionListing| reply::Listing {
@@ -143,13 +143,13 @@ pub fn decode_answer(bytes: Bytes) -> TransactionAnswer {
     decode().unwrap_or(Err(TransactionError::Unavailable))
 }
 
-/// Encodes the answer to a marker.
+/// Returns the `TransactionReply` for a marker's sender, which is empty on success.
 #[must_use]
 pub fn encode_marker_answer(answer: MarkerAnswer) -> Bytes {
     answer.map_or_else(|error| encode_answer(Err(error)), |()| Bytes::new())
 }
 
-/// Decodes the answer to a marker.
+/// Returns `Ok` for an empty `TransactionReply`, and otherwise its error.
 pub fn decode_marker_answer(bytes: Bytes) -> MarkerAnswer {
     if bytes.is_empty() { Ok(()) } else { decode_answer(bytes).and(Err(TransactionError::Unavailable)) }
 }

@@ -469,6 +469,7 @@ mod tests {
     use crate::group::WriteAdmission;
     use crate::peers::Peers;
     use crate::topic_configs::Settings;
+    use crate::types::Precondition;
     use crate::types::{
         ControllerCommand, ControllerError, DiskSpace, Durability, Effect, LogConfig, ProduceError,
         ProduceRequest, Reply, RequestId,
@@ -480,7 +481,7 @@ mod tests {
     use raftline_proto::entry::BatchInfo;
     use raftline_proto::ids::{GroupId, HardState, PartitionIndex, Term, TopicId};
     use raftline_proto::time::{Now, Timestamp};
-    use raftline_shard::types::Precondition;
+    use raftline_proto::transactions::BatchRole;
 
     const NODE: NodeId = NodeId(1);
     const REQUEST: RequestId = RequestId(1);

@@ -334,7 +334,16 @@ pub fn read_effect(from: u64, up_to: u64, bytes_min: u64, bytes_max: u64) -> Eff
         known_term: None,
         isolation: Isolation::ReadUncommitted,
     };
-    Effect::Read(LogRead { fetch, up_to: Offset(up_to), force: false, start_offset: Offset::ZERO })
+    let (up_to, aborted) = (Offset(up_to), Box::default());
+    Effect::Read(LogRead {
+        fetch,
+        up_to,
+        force: false,
+        start_offset: Offset::ZERO,
+        high_watermark: up_to,
+        last_stable_offset: up_to,
+        aborted,
+    })
 }
 
 /// Builds a batch with the given number of records.

@@ -75,7 +75,7 @@ struct Timer {
 }
 
 /// The coordinator's state during one call on the leader.
-pub(super) struct LeaderContext<'a> {
+pub(super) struct Coordinator<'a> {
     pub now: Now,
     pub config: &'a TransactionsConfig,
     pub counts: &'a TransactionCounts,
@@ -125,7 +125,7 @@ impl Leader {
     }
 }
 
-impl LeaderContext<'_> {
+impl Coordinator<'_> {
     /// Resumes the open transactions of earlier leaders.
     pub fn take_over(&mut self) {
         for (id, transaction) in self.committed {

@@ -215,6 +215,7 @@ impl World {
                     self.open.push((ticket, request.clone()));
                     Ask(request)
                 }
+                Action::Call(..) => panic!("this machine calls no other partition"),
                 Action::Respond { request, answer } => Respond(request.0, answer),
                 Action::Report(event) => Report(event),
             });

@@ -277,9 +277,6 @@ async fn init_producer_id_works_in_every_version() {
         assert_eq!((answer.error_code, answer.producer_epoch), (0, 0), "version {version}");
         assert!(!ids.contains(&answer.producer_id), "version {version}");
         ids.push(answer.producer_id);
-        let transactional = request.with_transactional_id(Some(TransactionalId(text("x"))));
-        let answer = connection.ask(version, &transactional).await;
-        assert_eq!((answer.error_code, answer.producer_id.0), (42, -1), "transactions are not served");
     }
     lone.stop().await;
 }

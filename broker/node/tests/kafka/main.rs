@@ -32,3 +32,4 @@ mod secure;
 mod topic_configs;
 mod topic_ids;
 mod topic_names;
+mod transactions;

@@ -1,6 +1,6 @@
 //! Produce: acknowledgements, and the error code for each kind of invalid request.
 
-use crate::client::{Connection, SingleBroker, batches, only_produced, produce, text};
+use crate::client::{Connection, SingleBroker, batches, produce};
 use crate::common::{batch, create};
 use bytes::Bytes;
 use kafka_protocol::messages::produce_response::BatchIndexAndErrorMessage;
@@ -271,18 +271,5 @@ async fn sequence_numbers_wrap_around_to_zero() {
     }
     assert_eq!(answer(&mut connection, idempotent(7, 0, 4, &["gap"])).await, 45);
     assert_eq!(end(&mut connection).await, 5);
-    lone.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn transactional_produce_is_rejected() {
-    let lone = SingleBroker::with_topic("t", 1).await;
-    let mut connection = lone.connect().await;
-    let request = produce(-1, "t", 0, batch(0, &["a"]));
-    let answer = connection.ask(9, &request.with_transactional_id(Some(TransactionalId(text("x"))))).await;
-    let refused = only_produced(answer);
-    assert_eq!((refused.error_code, refused.base_offset), (42, -1));
-    assert!(refused.error_message.is_some_and(|why| why.contains("transactions are not supported")));
-    assert_eq!(end(&mut connection).await, 0);
     lone.stop().await;
 }

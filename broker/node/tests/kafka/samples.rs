@@ -122,6 +122,16 @@ pub fn samples(id: Uuid) -> Vec<Sample> {
             DescribeTopicPartitionsRequest::default().with_topics(vec![topic])
         }),
         sample(|_| InitProducerIdRequest::default().with_transactional_id(None)),
+        sample(|_| crate::transactions::add_request("x", (0, 0), &["t"])),
+        sample(|_| {
+            AddOffsetsToTxnRequest::default().with_transactional_id(text("x").into()).with_group_id(group())
+        }),
+        sample(|_| EndTxnRequest::default().with_transactional_id(text("x").into())),
+        sample(|_| crate::transactions::marker_request((0, 0), false)),
+        sample(|_| crate::transactions::offsets_request("x", (0, 0), 0)),
+        sample(|_| crate::transactions::producers_request()),
+        sample(|_| DescribeTransactionsRequest::default().with_transactional_ids(vec![text("x").into()])),
+        sample(|_| ListTransactionsRequest::default()),
         sample(|_| DescribeAclsRequest::default()),
         sample(|_| CreateAclsRequest::default().with_creations(vec![AclCreation::default()])),
         sample(|_| DeleteAclsRequest::default().with_filters(vec![DeleteAclsFilter::default()])),

@@ -68,11 +68,11 @@ async fn metadata_auto_creates_an_unknown_topic() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn transactions_have_no_coordinator() {
+async fn an_unknown_kind_of_coordinator_is_rejected() {
     let lone = SingleBroker::start().await;
     let mut connection = lone.connect().await;
     for version in 1..=6 {
-        for (kind, expected) in [(1, 42), (9, 42)] {
+        for (kind, expected) in [(2, 42), (9, 42)] {
             let mut request = FindCoordinatorRequest::default().with_key_type(kind);
             if version < 4 {
                 request = request.with_key(text("x"));

@@ -244,7 +244,13 @@ fn decide(event: Event<Payload>, log: &mut Log) -> Option<(RequestId, OutReply)>
             let is_at =
                 |batch: &&Bytes| BatchView::open(batch).expect("a batch").header().next_offset() > from;
             let batches = log.batches.iter().filter(is_at).cloned().collect();
-            let found = FetchedBatches { batches, start_offset: Offset::ZERO, high_watermark: end };
+            let found = FetchedBatches {
+                batches,
+                aborted: Vec::new(),
+                start_offset: Offset::ZERO,
+                high_watermark: end,
+                last_stable_offset: end,
+            };
             Some((request, OutReply::Fetched(found)))
         }
         Event::Produce { produce: ProduceRequest { request, in_term, durability, .. }, payload } => {

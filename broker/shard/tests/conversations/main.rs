@@ -24,4 +24,5 @@ mod rebuilds;
 mod scale;
 mod stale_leaders;
 mod stuck_shards;
+mod transactions;
 mod unsafe_recovery;

@@ -6,6 +6,7 @@ use raftline_proto::command::Command;
 use raftline_proto::entry::EntryBody;
 use raftline_proto::ids::{BootId, EntryId, GroupId, HardState, Index, NodeId, Offset};
 use raftline_proto::time::{Monotonic, Now, Timestamp};
+use raftline_proto::transactions::AbortedRange;
 use raftline_raft::types::{AppendResult, Message, ReplicateOutcome, Replicated, Role};
 use raftline_shard::heartbeat::{HeartbeatAction, HeartbeatMonitor, ShardVitals, Vitals};
 use raftline_shard::types::{
@@ -19,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
     Shard(Box<Reply>),
-    Records { texts: Vec<(Offset, Text)>, high_watermark: Offset },
+    Records { texts: Vec<(Offset, Text)>, high_watermark: Offset, aborted: Box<[AbortedRange]> },
     Offset(Option<Offset>),
     Snapshot(Command),
 }
@@ -135,6 +136,7 @@ impl Node {
             | Event::Fetch(FetchRequest { group, .. })
             | Event::ListOffset { group, .. }
             | Event::PeekOffset { group, .. }
+            | Event::CheckTransaction { group, .. }
             | Event::Barrier { group, .. }
             | Event::Side { group, .. }
             | Event::WriteSnapshot(SnapshotWrite { group, .. })
@@ -410,7 +412,10 @@ impl Node {
                 if bytes < bytes_min && !force {
                     self.submit(Event::ReadShort { read, bytes });
                 } else {
-                    out.answers.push((request, Answer::Records { texts, high_watermark: up_to }));
+                    out.answers.push((
+                        request,
+                        Answer::Records { texts, high_watermark: read.high_watermark, aborted: read.aborted },
+                    ));
                 }
             }
             Effect::ReadSnapshot { request, group, index } => {
@@ -457,7 +462,7 @@ impl Node {
                 let facts = self.disk.live[&group].log.compaction_facts();
                 self.submit(Event::Surveyed { group, facts });
             }
-            Effect::Compact { group, rule } => self.compact(group, rule),
+            Effect::Compact { group, rule, .. } => self.compact(group, rule),
             Effect::LeaderChanged { group, leader, role, .. } => {
                 process.leaders.insert(group, (role, leader));
             }

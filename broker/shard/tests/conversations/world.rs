@@ -520,7 +520,7 @@ impl World {
     /// Waits for a fetch's reply, and returns its batches and high watermark.
     pub fn fetched(&mut self, request: RequestId) -> Result<(Vec<Text>, Offset), FetchError> {
         match self.answer(request) {
-            Answer::Records { texts, high_watermark } => {
+            Answer::Records { texts, high_watermark, .. } => {
                 Ok((texts.into_iter().map(|(_, text)| text).collect(), high_watermark))
             }
             Answer::Shard(reply) => match *reply {

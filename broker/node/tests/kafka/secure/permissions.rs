@@ -52,6 +52,7 @@ async fn start_with_resources() -> SecuredBroker {
             .await
             .contains(r#""id":1"#)
     );
+    crate::transactions::init(&mut secured.connect("root").await, "x").await;
     secured
 }
 
@@ -69,7 +70,7 @@ async fn users<'a>(secured: &SecuredBroker, rights: &'a str) -> Vec<(String, Opt
     }
     for right in rights.split_terminator(", ") {
         let user = format!("all but {right}");
-        secured.grant(Allow, &user, "all topic:*, all group:*, all cluster").await;
+        secured.grant(Allow, &user, "all topic:*, all group:*, all transactional-id:*, all cluster").await;
         secured.grant(Deny, &user, &right.replace(" | ", ", ")).await;
         users.push((user, Some(right)));
     }
@@ -82,7 +83,12 @@ const fn kafka_permissions(api: Api) -> &'static str {
         ApiVersions | SaslHandshake | SaslAuthenticate | DescribeCluster => "",
         Produce => "write topic:t",
         InitProducerId => "idempotent-write cluster | write topic:*",
-        Fetch => "read topic:t",
+        AddPartitionsToTxn => "write transactional-id:x, write topic:t",
+        AddOffsetsToTxn => "write transactional-id:x, read group:g",
+        TxnOffsetCommit => "write transactional-id:x, read group:g, read topic:t",
+        EndTxn => "write transactional-id:x",
+        DescribeTransactions | ListTransactions => "describe transactional-id:x",
+        Fetch | DescribeProducers => "read topic:t",
         ListOffsets | Metadata | OffsetForLeaderEpoch | DescribeTopicPartitions => "describe topic:t",
         CreateTopics => "create topic:t | create cluster",
         DeleteTopics => "delete topic:gone | delete cluster",
@@ -108,6 +114,7 @@ const fn kafka_permissions(api: Api) -> &'static str {
         | ElectLeaders
         | AlterPartitionReassignments
         | AlterUserScramCredentials
+        | WriteTxnMarkers
         | UnregisterBroker => "alter cluster",
         DescribeClientQuotas | ListConfigResources => "describe-configs cluster",
         AlterClientQuotas => "alter-configs cluster",
@@ -136,10 +143,11 @@ async fn every_kafka_api_requires_its_permissions() {
             for (user, lacking, mut connection) in connections {
                 let said = sample.ask(&mut connection).await.unwrap();
                 let found = match api {
+                    Api::ListTransactions => (!said.contains(r#""x""#)).then_some("transactional-id"),
                     Api::ListGroups => (!said.contains(r#""g""#)).then_some("group"),
-                    _ => [(29, "topic"), (30, "group"), (31, "cluster")]
+                    _ => [(29, "topic"), (30, "group"), (31, "cluster"), (53, "transactional-id")]
                         .into_iter()
-                        .find_map(|(code, of)| said.contains(&format!(" error_code: {code}")).then_some(of)),
+                        .find_map(|(code, of)| said.contains(&format!("error_code: {code}")).then_some(of)),
                 };
                 let expected = lacking.and_then(|right| right.split([' ', ':']).nth(1));
                 assert_eq!(found, expected, "{api} version {} by `{user}`: {said}", sample.version);
@@ -195,6 +203,29 @@ fn grpc_permissions(method: &str) -> (&'static str, Vec<u8>) {
             kafka_permissions(Api::OffsetDelete),
             request!(DeleteOffsetsRequest, group: "g", partitions: of_t()),
         ),
+        "InitTransactions" => {
+            ("write transactional-id:x", request!(InitTransactionsRequest, transactional_id: "x"))
+        }
+        "EndTransaction" => {
+            ("write transactional-id:x", request!(EndTransactionRequest, transactional_id: "x"))
+        }
+        "AbortTransaction" => {
+            ("write transactional-id:x", request!(AbortTransactionRequest, transactional_id: "x"))
+        }
+        "CommitTransactionOffsets" => {
+            let commit =
+                pb::CommitOffsetsRequest { group: "g".into(), offsets: vec![offset("t")], ..<_>::default() };
+            (
+                kafka_permissions(Api::TxnOffsetCommit),
+                request!(CommitTransactionOffsetsRequest, transactional_id: "x", commit: commit),
+            )
+        }
+        "DescribeTransaction" => {
+            ("describe transactional-id:x", request!(DescribeTransactionRequest, transactional_id: "x"))
+        }
+        "ListTransactions" => ("describe transactional-id:x", Vec::new()),
+        "DescribeProducers" => ("read topic:t", request!(DescribeProducersRequest, topic: "t")),
+        "AbortPartitionTransaction" => ("alter cluster", Vec::new()),
         "DeleteConsumerGroup" => ("delete group:gone", request!(DeleteConsumerGroupRequest, group: "gone")),
         "RegisterSchema" => (
             "write topic:t, describe topic:named",
@@ -265,13 +296,15 @@ async fn every_grpc_method_requires_its_permissions() {
                 (Err(tonic::Code::PermissionDenied), _) => true,
                 (Err(code), _) => panic!("{method} by `{user}`: {code}"),
                 (Ok(said), "ListConsumerGroups") => !said.contains("Empty"),
+                (Ok(said), "ListTransactions") => !said.contains("Empty"),
                 (Ok(said), "ListSubjects") => !said.contains("t-value"),
                 (Ok(said), _) => said.contains("lacks the permission"),
             };
             assert_eq!(is_denied, lacking.is_some(), "{method} by `{user}`: {said:?}");
         }
     }
-    let large = pb::FetchOffsetsRequest { group: "g".repeat(5 << 20), partitions: Vec::new() };
+    let large =
+        pb::FetchOffsetsRequest { group: "g".repeat(5 << 20), partitions: Vec::new(), require_stable: false };
     assert!(
         secured
             .grpc()
@@ -430,7 +463,8 @@ async fn resources_without_describe_permission_are_hidden() {
         )
         .await;
     assert_eq!(all.topics[0].topic_authorized_operations, 1 << 4 | 1 << 8);
-    let offsets = pb::FetchOffsetsRequest { group: "g".into(), partitions: Vec::new() };
+    let offsets =
+        pb::FetchOffsetsRequest { group: "g".into(), partitions: Vec::new(), require_stable: false };
     for said in [
         format!("{all:?}"),
         format!("{:?}", ann.ask(0, &m::DescribeTopicPartitionsRequest::default()).await),
