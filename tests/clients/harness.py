@@ -348,12 +348,6 @@ class Cluster:
             ),
         )
 
-    def warned_of_transactions(self, client):
-        """Whether a broker's log says that this client, by its id, wanted a transaction."""
-        text = "".join(self.log(broker).read_text(errors="replace") for broker in range(1, self.size + 1))
-        lines = [line for line in text.splitlines() if "produce without transactional.id" in line]
-        return any(f'client="{client}"' in line and " WARN " in line for line in lines)
-
     def complaints(self):
         """What the brokers' logs have that no well-behaved client should cause."""
         found = list(self.deaths)
