@@ -1,6 +1,8 @@
 //! Reports retention to the checkers: the deletions of old entries that leaders propose, and each log's start before
 //! and after a deletion.
 
+use std::time::Duration;
+
 use raftline_executor::payload::Payload;
 use raftline_proto::batch::BatchHeader;
 use raftline_proto::command::{Command, TrimReason};
@@ -105,15 +107,24 @@ impl World {
     pub(super) fn report_final_size(&mut self, life: Life, shard: usize, group: GroupId) {
         // Retention deletes whole segments, and a follower's segment boundaries differ from the leader's.
         let unsettled_bytes_max = self.plan.segment_bytes * 3;
+        let kept = Duration::from_millis(self.plan.upkeep.retention_ms_max().unwrap_or(0))
+            + self.plan.timings.retention_interval * 2;
+        let expired_ms =
+            i64::try_from(self.elapsed().saturating_sub(kept).as_millis()).expect("virtual time is short");
         let Some(unit) = self.nodes.get_mut(&life.node).and_then(|node| node.unit(life, shard)) else {
             return;
         };
         let Some(log) = unit.executor.log(group) else { return };
         let bytes = log.bytes();
         let left = log.next_offset().since(log.start().1);
+        // A marker carries the time of the broker that wrote it. If that clock was ahead, the marker is not old yet, and
+        // it keeps its segment and all later ones.
+        let is_young =
+            |entry: &HeldEntry| entry.is_marker && entry.newest > Some(Timestamp(WALL_START + expired_ms));
+        let has_young_marker = self.plan.transactions.is_some() && held(log).iter().flatten().any(is_young);
         self.judge.fact(&Fact::FinalBytes { life, group, bytes, unsettled_bytes_max });
         // A single broker never trusts its clock again after a jump.
-        if self.plan.nodes > 1 {
+        if self.plan.nodes > 1 && !has_young_marker {
             self.judge.fact(&Fact::FinalAge { life, group, left });
         }
     }
@@ -132,6 +143,7 @@ fn header_bytes(log: &Log<SimDisk>) -> u64 {
 struct HeldEntry {
     header: EntryHeader,
     newest: Option<Timestamp>,
+    is_marker: bool,
 }
 
 /// Reads all entries of a log. Returns `None` if an entry is unreadable, a failure that other checks report.
@@ -147,8 +159,9 @@ fn held(log: &Log<SimDisk>) -> Option<Vec<HeldEntry>> {
                 let (entry, after) = rest.split_at_checked(size)?;
                 let batch =
                     (header.kind == EntryKind::Data).then(|| BatchHeader::decode(&entry[HEADER_BYTES..]));
-                let newest = batch.and_then(Result::ok).map(|batch| batch.max_timestamp);
-                held.push(HeldEntry { header, newest });
+                let batch = batch.and_then(Result::ok);
+                let is_marker = batch.is_some_and(|batch| batch.attributes.is_control());
+                held.push(HeldEntry { header, newest: batch.map(|batch| batch.max_timestamp), is_marker });
                 rest = after;
             }
         }
