@@ -5,8 +5,8 @@ use std::num::NonZero;
 use raftline_sim::campaign::{self, OnBad};
 use raftline_sim::run::{self, TraceDetail};
 
-/// The number of seeds that one core runs in about half a minute in the dev profile.
-const SMOKE_SEEDS: u64 = 200;
+/// The number of seeds that reaches every coverage mark. One core runs them in a minute or two in the dev profile.
+const SMOKE_SEEDS: u64 = 230;
 
 #[test]
 fn a_short_campaign_upholds_every_property() {
