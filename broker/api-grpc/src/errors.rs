@@ -270,7 +270,14 @@ pub(crate) fn fetch(place: PartitionName<'_>, found: &FetchError) -> Error {
 
 /// Converts a transaction coordinator's error for the transactional id `id`.
 pub(crate) fn transaction(id: &str, found: TransactionError) -> Error {
-    error(transaction_code(found), format!("transactional id `{}`: {found}", display_name(id)))
+    let id = display_name(id);
+    let message = match found {
+        TransactionError::UnknownId => {
+            format!("transactional id `{id}` does not exist: see `raftline transaction list`")
+        }
+        _ => format!("transactional id `{id}`: {found}"),
+    };
+    error(transaction_code(found), message)
 }
 
 pub(crate) const fn transaction_code(found: TransactionError) -> ErrorCode {

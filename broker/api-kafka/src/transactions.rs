@@ -48,8 +48,15 @@ pub(crate) async fn coordinator(
     endpoint.ok_or_else(|| (ErrorCode::CoordinatorNotAvailable, why.to_owned()))
 }
 
-/// Returns the partition that stores a transactional id. If the cluster cannot run transactions, logs the client,
-/// because it may show its user only an error code.
+/// Logs why a producer cannot start, because the response has no message, or the client shows only its code.
+fn log_rejection(listener: &ListenerState, call: &Call, why: &str) {
+    let client = &*call.context.client_id;
+    if listener.transactional.admit(client, listener.broker.clock.monotonic()) {
+        tracing::warn!(peer = call.context.address.map(tracing::field::display), client, "{why}");
+    }
+}
+
+/// Returns the partition that stores a transactional id.
 async fn find(
     listener: &ListenerState,
     call: &Call,
@@ -58,10 +65,7 @@ async fn find(
     listener.broker.transactions.find(id).await.map_err(|why| match why {
         NoCoordinator::NotYet(why) => (ErrorCode::CoordinatorNotAvailable, why),
         NoCoordinator::Unsupported(why) => {
-            let client = &*call.context.client_id;
-            if listener.transactional.admit(client, listener.broker.clock.monotonic()) {
-                tracing::warn!(peer = call.context.address.map(tracing::field::display), client, "{why}");
-            }
+            log_rejection(listener, call, &why);
             // This code is fatal for every client, and does not suggest an ACL problem.
             (ErrorCode::InvalidRequest, why)
         }
@@ -111,6 +115,13 @@ async fn init_transactional(
     find(listener, call, id).await.map_err(|(code, _)| code.code())?;
     let operation = Operation::Init { timeout_ms: request.transaction_timeout_ms, resumes };
     let owner = listener.broker.transactions.ask_owner(id, operation, Reach::Local).await;
+    if let Err(
+        error
+        @ (TransactionError::InvalidId | TransactionError::InvalidTimeout | TransactionError::OverLimit),
+    ) = owner
+    {
+        log_rejection(listener, call, &format!("rejected a transactional producer: {error}"));
+    }
     owner.map_err(|error| code(error, call.version() >= INIT_FENCED_FROM))
 }
 

@@ -198,6 +198,8 @@ pub enum Output<A, R> {
     /// Sends a request to another partition's leader, and repeats it until it succeeds or this replica stops leading.
     /// A rollback does not cancel it, so it must follow from the committed state alone.
     Call(CallId, Call),
+    /// Logs a sentence for the operator. Text from clients in it must be escaped.
+    Notice(String),
 }
 
 /// A number that a state machine chooses to recognise the completion of a call.

@@ -106,6 +106,8 @@ pub enum RuntimeEvent {
     CannotLoad(String),
     /// The log was loaded after a failure.
     LoadsAgain,
+    /// A sentence from the state machine.
+    Notice(String),
 }
 
 impl<M: Machine> Runtime<M> {
@@ -267,6 +269,7 @@ impl<M: Machine> Runtime<M> {
                         leadership.writer.queue(records);
                     }
                 }
+                Output::Notice(text) => actions.push(Action::Report(RuntimeEvent::Notice(text))),
                 Output::Call(id, call) => self.begin_call(now, (id, call), actions),
             }
         }

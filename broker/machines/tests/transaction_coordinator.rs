@@ -53,6 +53,9 @@ impl World {
                 Output::RespondIfLeader { request, answer } => {
                     assert!(self.answers.insert(request.0, (answer, false)).is_none());
                 }
+                Output::Notice(text) => {
+                    assert!(text.contains(r#""id""#) && text.contains("10000 ms"), "{text}")
+                }
                 Output::Append { records } => self.uncommitted.extend(records),
                 Output::Call(id, call) => {
                     let (CallRequest::Marker(write) | CallRequest::OffsetsMarker(write)) = call.request;

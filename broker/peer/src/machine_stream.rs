@@ -171,7 +171,8 @@ mod tests {
     #[test]
     fn a_late_reply_reaches_no_other_request() {
         let stream = MachineStream::new();
-        let (closer, ask) = (Closer(stream.clone()), || Box::pin(stream.ask(GroupId(1), (CallKind::Table, Bytes::new()))));
+        let (closer, ask) =
+            (Closer(stream.clone()), || Box::pin(stream.ask(GroupId(1), (CallKind::Table, Bytes::new()))));
         let mut timed_out = ask();
         assert!(poll(&mut timed_out).is_pending());
         assert_eq!(send(&stream), [1]);

@@ -17,8 +17,8 @@ use super::types::{
 use crate::machine::{CallId, Expiry, MarkerWrite, Output, Outputs};
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::string::String;
-use alloc::vec;
 use alloc::vec::Vec;
+use alloc::{format, vec};
 use core::sync::atomic::Ordering;
 use core::time::Duration;
 use raftline_proto::ids::{ProducerId, Term};
@@ -117,7 +117,7 @@ impl Leader {
     pub fn fail_waiting(&mut self, error: TransactionError, outputs: &mut Outputs<Transactions>) {
         let waiting = self.responses.drain(..).filter_map(|(_, response)| match response {
             Output::Respond { request, .. } | Output::RespondIfLeader { request, .. } => Some(request),
-            Output::Append { .. } | Output::Call(..) => None,
+            Output::Append { .. } | Output::Call(..) | Output::Notice(_) => None,
         });
         let held = core::mem::take(&mut self.held).into_values().flatten().map(|held| held.request);
         outputs.extend(waiting.chain(held).map(|request| Output::Respond { request, answer: Err(error) }));
@@ -224,8 +224,15 @@ impl Coordinator<'_> {
                     self.leader.timers.set(&id, Timer { at, certain_at: None });
                 }
                 (TransactionState::Ongoing, _) => {
-                    self.write(&id, transitions::force_abort(current, self.now.wall))
+                    let aborted = transitions::force_abort(current, self.now.wall);
+                    self.outputs.push(Output::Notice(format!(
+                        "aborting the transaction of transactional id {id:?}, because it has outlasted its timeout of \
+                         {} ms. If this repeats, raise the producer's transaction.timeout.ms",
+                        aborted.timeout.as_millis()
+                    )));
+                    self.write(&id, aborted);
                 }
+
                 _ => self.complete(&id),
             }
         }

@@ -230,7 +230,7 @@ impl World {
     fn take_outputs(&mut self, outputs: Vec<GroupOutput>) {
         for output in outputs {
             match output {
-                GroupOutput::Call(..) => panic!("groups call no other partition"),
+                GroupOutput::Call(..) | GroupOutput::Notice(_) => panic!("groups neither call nor log"),
                 GroupOutput::RespondIfLeader { .. } => panic!("groups confirm their leader before a read"),
                 GroupOutput::Respond { request, answer } => {
                     let earlier = self.answers.insert(request, answer);

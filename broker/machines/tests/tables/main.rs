@@ -93,7 +93,7 @@ impl World {
                 Output::Respond { request, answer } => {
                     assert_eq!(self.answers.insert(request.0, answer), None)
                 }
-                Output::Call(..) => panic!("tables call no other partition"),
+                Output::Call(..) | Output::Notice(_) => panic!("tables neither call nor log"),
                 Output::RespondIfLeader { request, answer } => {
                     drop(self.unconfirmed.insert(request.0, answer))
                 }

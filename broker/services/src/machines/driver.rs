@@ -207,6 +207,7 @@ impl<M: Machine> MachineDriver<M> {
                 "the {name} cannot write to its log. Until writing works again, requests that change its \
                  state fail with a retriable error"
             ),
+            RuntimeEvent::Notice(text) => tracing::info!(partition, "{text}"),
             RuntimeEvent::WritesAgain => tracing::info!(partition, term, "the {name} can write again"),
             RuntimeEvent::Reloads(why) => {
                 tracing::info!(partition, "the {name} is loading its state again, because {why}");
