@@ -64,10 +64,11 @@ pub(super) async fn explain(
         tokio::time::sleep(window).await;
         admin.describe_group(name).await?
     };
-    let (paces, seconds) = (paces(&before, &after), began.elapsed().as_secs_f64());
+    let (mut paces, seconds) = (paces(&before, &after), began.elapsed().as_secs_f64());
+    let has_only_markers = discount_markers(common, &mut paces).await;
     let evidence = paces.iter().take(PARTITIONS_SHOWN).filter(|it| it.lag > 0).map(|it| {
         let (lag, member) =
-            (count(it.lag), crate::output::printable(it.now.member_id.as_deref().unwrap_or("nobody")));
+            (records(it.lag), crate::output::printable(it.now.member_id.as_deref().unwrap_or("nobody")));
         let pace = if is_plain {
             String::new()
         } else {
@@ -77,11 +78,17 @@ pub(super) async fn explain(
                 count(it.read)
             )
         };
-        format!("{}: {lag} records behind, read by {member}{pace}", it.now.partition)
+        format!("{}: {lag} behind, read by {member}{pace}", it.now.partition)
     });
-    let (mut evidence, total): (Vec<_>, _) = (evidence.collect(), count(paces.iter().map(|it| it.lag).sum()));
+    let (mut evidence, total): (Vec<_>, _) =
+        (evidence.collect(), records(paces.iter().map(|it| it.lag).sum()));
     let (mut cause, mut why) = cause(&before, &after, &paces, seconds);
-    for pace in paces.iter().filter(|it| it.is_behind && it.now.member_id.is_some()).take(PARTITIONS_SHOWN) {
+    if has_only_markers && cause == "none" {
+        why =
+            "the group is keeping up. The remaining offsets hold transaction markers, which are not records"
+                .to_owned();
+    }
+    for pace in paces.iter().filter(|it| it.is_behind).take(PARTITIONS_SHOWN) {
         let partition = &pace.now.partition;
         let Some(Blocker { last_stable_offset, name, remedy }) =
             open_transaction::find(admin, partition, pace.first_end).await
@@ -94,18 +101,41 @@ pub(super) async fn explain(
         let committed = position(pace.now);
         let is_waiting =
             committed <= last_stable_offset && last_stable_offset.since(committed) <= MARKERS_SKIPPED_MAX;
-        if is_waiting && matches!(cause, "stuck" | "too-slow" | "catching-up") {
+        if is_waiting && pace.now.member_id.is_some() && matches!(cause, "stuck" | "too-slow" | "catching-up")
+        {
             (cause, why) = ("open-transaction", format!("{held}. {remedy}"));
+        } else if is_waiting && cause == "no-members" {
+            why = format!("the group has no members, and {held}. Start its consumers. {remedy}");
         }
         evidence.push(held);
     }
-    Ok(Explanation { cause, sentence: format!("Group {name} is {total} records behind: {why}"), evidence })
+    Ok(Explanation { cause, sentence: format!("Group {name} is {total} behind: {why}"), evidence })
+}
+
+/// Marks the partitions that lag only by transaction markers as not behind. Returns whether there are any.
+async fn discount_markers(common: &GlobalOptions, paces: &mut [PartitionPace<'_>]) -> bool {
+    let is_close =
+        |it: &&PartitionPace<'_>| it.is_behind && it.first_end.since(position(it.now)) <= MARKERS_SKIPPED_MAX;
+    let ranges =
+        paces.iter().filter(is_close).map(|it| (it.now.partition.clone(), position(it.now)..it.first_end));
+    let ranges: BTreeMap<_, _> = ranges.collect();
+    if ranges.is_empty() {
+        return false;
+    }
+    let Ok(client) = common.client().await else { return false };
+    let empty = open_transaction::without_records(&client, ranges).await;
+    paces.iter_mut().for_each(|pace| pace.is_behind &= !empty.contains(&pace.now.partition));
+    !empty.is_empty()
 }
 
 /// Returns the consumer group's committed offset in a partition. Without one, returns the log start offset, so that all
 /// records count as lag.
 fn position(of: &GroupPartition) -> Offset {
     of.committed.max(of.start).unwrap_or_default()
+}
+
+fn records(number: u64) -> String {
+    format!("{} record{}", count(number), if number == 1 { "" } else { "s" })
 }
 
 fn lag(of: &GroupPartition) -> u64 {

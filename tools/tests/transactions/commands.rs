@@ -45,6 +45,8 @@ async fn readers_pass_markers_and_stop_at_an_open_transaction() {
         assert_eq!(run("consume t --until-end --isolation read-committed --from 5"), "");
         assert_eq!(run("consume t --until-end --isolation read-committed --group g"), "committed\n");
         assert_eq!(run("group export g"), "t,0,4\n", "the group has passed the markers");
+        let explained = |line| broker.json(&words(line), b"")["sentence"].to_string();
+        assert!(explained("explain lag g").contains("no members, and the open transaction of"));
 
         for (transactions, offsets, next) in [("all", vec![0, 2, 4], ":5"), ("committed", vec![0], ":4")] {
             let page = console(&broker, &format!("records?name=t&from=start&transactions={transactions}"));
@@ -67,6 +69,21 @@ async fn readers_pass_markers_and_stop_at_an_open_transaction() {
         for line in ["offset 1, commit marker of producer", "offset 3, abort marker", "transactional, epoch"]
         {
             assert!(dump.contains(line), "no `{line}` in {dump}");
+        }
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lag_that_consists_of_markers_is_no_problem() {
+    in_time(async {
+        let (broker, client) = start(1).await;
+        commit_and_abort(&client, &mut producer(&client, "x").await).await;
+        assert_eq!(committed(&client, ("t", 0)).await, ["committed"]);
+        broker.text(&words("consume t --until-end --group g"), b"");
+        for (offset, cause) in [(0, "no-members"), (1, "none")] {
+            broker.text(&words(&format!("group reset g --all-topics --to-offset {offset}")), b"");
+            assert_eq!(broker.json(&words("explain lag g"), b"")["cause"], cause);
         }
     })
     .await;
