@@ -213,7 +213,10 @@ fn each_invalid_header_field_has_its_own_error() {
     assert_eq!(refused(altered(21, &[0, 5])), BatchError::Codec { found: 5 });
     assert_eq!(refused(altered(21, &[0, 0x20])), BatchError::Control);
     assert_eq!(refused(altered(21, &[0, 0x30])), BatchError::Control);
-    assert_eq!(refused(altered(21, &[0, 0x10])), BatchError::Transactional);
+    // A transactional batch needs a producer id.
+    let mut anonymous = altered(43, &(-1_i64).to_be_bytes()).to_vec();
+    anonymous[22] = 0x10;
+    assert_eq!(refused(seal(anonymous)), BatchError::Transactional);
     assert_eq!(refused(altered(21, &[0, 0x08])), BatchError::Attributes { found: 8 });
     assert_eq!(refused(altered(21, &[0x80, 0])), BatchError::Attributes { found: 0x8000 });
     assert_eq!(

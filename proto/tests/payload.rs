@@ -250,8 +250,8 @@ fn commands_match_the_layout() {
         assert_eq!(Command::decode(&longer), Err(trailing));
     }
     assert_eq!(Command::decode(&[2, 0, 2, 5, 0, 0, 0, 0, 0, 0, 0]), Err(PayloadError::Version { found: 2 }));
-    let unknown = Command::decode(&[1, 0, 6]).unwrap_err();
-    assert_eq!(unknown.to_string(), "command 6 is unknown to this version: run a newer Raftline");
+    let unknown = Command::decode(&[1, 0, 7]).unwrap_err();
+    assert_eq!(unknown.to_string(), "command 7 is unknown to this version: run a newer Raftline");
 }
 
 #[test]

@@ -22,7 +22,7 @@ pub enum TransactionCall {
     Participant(CallRequest),
 }
 
-/// The answer to a marker.
+/// Whether a partition has committed a transaction marker, or the reason why it has not.
 pub type MarkerAnswer = Result<(), TransactionError>;
 
 impl TransactionCall {

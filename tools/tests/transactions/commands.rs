@@ -57,7 +57,7 @@ async fn readers_pass_markers_and_stop_at_an_open_transaction() {
         assert_eq!((&row["stable"], &row["end"]), (&json!(4), &json!(5)));
 
         let mut member = broker.spawn(&words("consume t --group g --isolation read-committed"));
-        let said = until_said("holds back", || run("explain lag g --window 1 -o json"));
+        let said = until_said("open-transaction", || run("explain lag g --window 1 -o json"));
         member.kill().unwrap();
         member.wait().unwrap();
         let explained: Value = serde_json::from_str(&said).unwrap();

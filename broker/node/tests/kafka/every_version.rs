@@ -45,10 +45,12 @@ async fn every_advertised_api_is_tested() {
     let of_groups = [8, 9, 10, 11, 12, 13, 14, 15, 16, 42, 47, 68, 69];
     // So are the APIs for logins, users and quotas.
     let of_security = [17, 36, 48, 49, 50, 51];
+    // So are the transaction APIs.
+    let of_transactions = [24, 25, 26, 27, 28, 61, 65, 66];
     for line in answer.api_keys {
         let key = line.api_key;
         assert!(
-            tried.contains(&key) || of_groups.contains(&key) || of_security.contains(&key),
+            [&tried[..], &of_groups, &of_security, &of_transactions].iter().any(|keys| keys.contains(&key)),
             "no test covers API {key}"
         );
     }

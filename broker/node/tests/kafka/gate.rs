@@ -69,7 +69,7 @@ async fn every_kafka_api_passes_the_gate() {
 
     for sample in samples(Uuid::from_u128(7)) {
         let said = sample.ask(connection).await.unwrap();
-        let is_denied = [29, 30, 31].iter().any(|code| said.contains(&format!("error_code: {code}")));
+        let is_denied = [29, 30, 31, 53].iter().any(|code| said.contains(&format!("error_code: {code}")));
         assert!(is_denied, "{} version {}: {said}", sample.api, sample.version);
     }
     let asked = gate.asked_by("PLAINTEXT");

@@ -388,3 +388,42 @@ async fn an_operator_can_find_and_abort_a_transaction_but_not_commit_it() {
     assert_eq!((latest(&mut admin, 1, -1).await, read(&lone, 0, i32::MAX).await), (2, vec![]));
     lone.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_transaction_commits_in_every_version() {
+    let lone = SingleBroker::with_topic("t", 1).await;
+    let mut writer = Writer::new(&lone, "app", V1).await;
+    let versions = crate::every_version::served(&mut writer.connection, ApiKey::EndTxn).await;
+    for version in versions.clone() {
+        writer.versions = if version == V2.1 { V2 } else { (V1.0, version) };
+        let (identity, connection) = (writer.identity, &mut writer.connection);
+        if version < V2.1 {
+            let request = add_request("app", identity, &["t"]);
+            let code = |it: &AddPartitionsToTxnResponse| {
+                it.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code
+            };
+            assert_eq!(
+                code(&until(connection, (version.min(3), &request), |it| is_final(code(it))).await),
+                0
+            );
+            let request = AddOffsetsToTxnRequest::default()
+                .with_transactional_id(text("app").into())
+                .with_group_id(text("g").into())
+                .with_producer_id(identity.0.into())
+                .with_producer_epoch(identity.1);
+            assert_eq!(
+                until(connection, (version, &request), |it| is_final(it.error_code)).await.error_code,
+                0
+            );
+        }
+        assert_eq!(writer.send(&writer.request("record")).await, 0, "version {version}");
+        writer.sequence += 1;
+        assert_eq!(writer.commit_offset(identity, version.into()).await, 0, "version {version}");
+        let listed = writer.connection.ask(version.min(2), &ListTransactionsRequest::default()).await;
+        assert_eq!(&*listed.transaction_states[0].transaction_state, "Ongoing");
+        writer.end(true).await;
+        assert_eq!(writer.stable_offset().await, (0, version.into()));
+    }
+    assert_eq!(read(&lone, 0, i32::MAX).await, vec!["record"; versions.len()]);
+    lone.stop().await;
+}

@@ -69,7 +69,7 @@ enum Attempt {
 }
 
 /// The meaning of a response for the producer.
-enum Verdict {
+enum StepResult {
     Succeeded,
     /// The request succeeded, and the producer continues with this identity.
     Owner(Producer),
@@ -148,34 +148,35 @@ impl TransactionalProducer {
         }
         self.act_at = around.now;
         match verdict(response) {
-            Verdict::Succeeded => {
+            StepResult::Succeeded => {
                 self.script.pop_front();
                 if !around.faults_ended && around.rng.hit(STALL) {
                     self.act_at = around.now + around.rng.around(self.settings.load.timeout);
                 }
             }
-            Verdict::Owner(owner) => self.continue_as(owner, around, wishes),
-            Verdict::Retry(leader) => {
+            StepResult::Owner(owner) => self.continue_as(owner, around, wishes),
+            StepResult::Retry(leader) => {
                 self.leaders.remove(&self.destination());
                 self.leaders.extend(leader.map(|leader| (self.destination(), leader)));
                 self.act_at = around.backoff();
             }
-            Verdict::NeedsProducerId => {
+            StepResult::NeedsProducerId => {
                 if let Some(TransactionalBody::Coordinator(_, spare)) = self.script.front_mut() {
                     *spare = Some(ProducerId(self.tag));
                 }
             }
-            verdict @ (Verdict::Failed | Verdict::Fenced) => match self.script.pop_front() {
+            verdict @ (StepResult::Failed | StepResult::Fenced) => match self.script.pop_front() {
                 Some(TransactionalBody::Coordinator(Operation::Init { .. }, _)) => {
                     self.status = Status::Fenced
                 }
                 // Ignore the error, and send the rest of the transaction. None of it may take effect.
                 Some(_)
-                    if matches!(verdict, Verdict::Fenced) && !self.script.is_empty() && around.rng.coin() => {
-                }
+                    if matches!(verdict, StepResult::Fenced)
+                        && !self.script.is_empty()
+                        && around.rng.coin() => {}
                 Some(_) | None => self.script = [self.init()].into(),
             },
-            Verdict::Impossible => {
+            StepResult::Impossible => {
                 wishes.violation = Some(format!("{} and gets {response:?}", self.describe()))
             }
         }
@@ -333,36 +334,36 @@ impl TransactionalProducer {
     }
 }
 
-fn verdict(response: Option<&Response>) -> Verdict {
+fn verdict(response: Option<&Response>) -> StepResult {
     match response {
-        None => Verdict::Retry(None),
+        None => StepResult::Retry(None),
         Some(Response::Transaction(answer)) => match answer {
-            Ok(TransactionResponse::Owner(owner)) => Verdict::Owner(*owner),
-            Ok(TransactionResponse::Joined { .. }) => Verdict::Succeeded,
-            Ok(TransactionResponse::NeedsProducerId) => Verdict::NeedsProducerId,
-            Err(error) if error.is_retriable() => Verdict::Retry(None),
-            Err(TransactionError::Fenced) => Verdict::Fenced,
-            Err(TransactionError::InvalidState) => Verdict::Failed,
-            Ok(_) | Err(_) => Verdict::Impossible,
+            Ok(TransactionResponse::Owner(owner)) => StepResult::Owner(*owner),
+            Ok(TransactionResponse::Joined { .. }) => StepResult::Succeeded,
+            Ok(TransactionResponse::NeedsProducerId) => StepResult::NeedsProducerId,
+            Err(error) if error.is_retriable() => StepResult::Retry(None),
+            Err(TransactionError::Fenced) => StepResult::Fenced,
+            Err(TransactionError::InvalidState) => StepResult::Failed,
+            Ok(_) | Err(_) => StepResult::Impossible,
         },
         Some(Response::Shard(OutReply::Shard(Reply::Produced(produced)))) => match produced {
-            Ok(_) => Verdict::Succeeded,
+            Ok(_) => StepResult::Succeeded,
             Err(ProduceError::NotLeader { leader, .. } | ProduceError::LeadershipLost { leader }) => {
-                Verdict::Retry(*leader)
+                StepResult::Retry(*leader)
             }
-            Err(ProduceError::ProducerFenced { .. }) => Verdict::Fenced,
-            Err(ProduceError::OutOfOrderSequence { .. }) => Verdict::Failed,
-            Err(ProduceError::TooLarge { .. } | ProduceError::TransactionState) => Verdict::Impossible,
-            Err(_) => Verdict::Retry(None),
+            Err(ProduceError::ProducerFenced { .. }) => StepResult::Fenced,
+            Err(ProduceError::OutOfOrderSequence { .. }) => StepResult::Failed,
+            Err(ProduceError::TooLarge { .. } | ProduceError::TransactionState) => StepResult::Impossible,
+            Err(_) => StepResult::Retry(None),
         },
         Some(Response::Group(answer)) => match answer {
             Ok(GroupResponse::Partitions(all)) if all.iter().all(|it| it.error.is_none()) => {
-                Verdict::Succeeded
+                StepResult::Succeeded
             }
-            Err(GroupError::InvalidTxnState) => Verdict::Failed,
-            Ok(_) | Err(_) => Verdict::Retry(None),
+            Err(GroupError::InvalidTxnState) => StepResult::Failed,
+            Ok(_) | Err(_) => StepResult::Retry(None),
         },
-        Some(Response::Shard(_) | Response::Table(_)) => Verdict::Impossible,
+        Some(Response::Shard(_) | Response::Table(_)) => StepResult::Impossible,
     }
 }
 

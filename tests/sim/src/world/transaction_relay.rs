@@ -41,7 +41,7 @@ pub(super) enum Relay {
     /// A producer's request is at its coordinator.
     Operation(Sender),
     /// A write waits for its partition or for the transaction coordinator.
-    Write(Write),
+    Write(RelayedWrite),
     /// An admitted offset commit is at the group coordinator.
     Offsets(Sender),
     /// A marker is at its partition.
@@ -51,9 +51,9 @@ pub(super) enum Relay {
 /// A message between brokers, or between the tasks of one broker.
 pub enum Hop {
     /// A write's verification reaches the presumed transaction coordinator.
-    Verification(Write),
+    Verification(RelayedWrite),
     /// A verified write is appended. The serial is `None` if its transaction was already open in the partition.
-    Append(Write, Option<Serial>),
+    Append(RelayedWrite, Option<Serial>),
     /// A marker reaches the presumed leader of its partition.
     Marker(Caller, Call),
 }
@@ -68,7 +68,7 @@ pub(super) struct Sender {
 }
 
 /// A transactional batch or offset commit that is being verified.
-pub struct Write {
+pub struct RelayedWrite {
     sender: Sender,
     id: String,
     version: TransactionVersion,
@@ -117,7 +117,7 @@ impl World {
                 let Some(now) = self.clocks(life) else { return };
                 let (group, asked_at) = (partition.group, now.monotonic);
                 let write =
-                    Write { sender, id, version, producer, partition, content, since: None, asked_at };
+                    RelayedWrite { sender, id, version, producer, partition, content, since: None, asked_at };
                 if matches!(write.content, Content::Batch(_)) {
                     let request = self.next_request();
                     let relay = Requester::Relay(Box::new(Relay::Write(write)));
@@ -179,7 +179,7 @@ impl World {
         match (relay, reply) {
             (Relay::Write(write), OutReply::Shard(Reply::TransactionChecked(checked))) => match checked {
                 Ok(None) => self.send_hop(write.sender.life.node, Hop::Append(write, None)),
-                Ok(since) => self.verify(Write { since, ..write }),
+                Ok(since) => self.verify(RelayedWrite { since, ..write }),
                 Err(error) => {
                     let refusal = Response::Shard(OutReply::Shard(Reply::Produced(Err(error))));
                     self.answer_sender(write.sender, Some(refusal));
@@ -199,7 +199,7 @@ impl World {
     }
 
     pub(super) fn relay_coordinator_answer(&mut self, life: Life, relay: Relay, answer: TransactionAnswer) {
-        let (Relay::Operation(sender) | Relay::Write(Write { sender, .. })) = relay else { return };
+        let (Relay::Operation(sender) | Relay::Write(RelayedWrite { sender, .. })) = relay else { return };
         let joined = match &answer {
             Ok(TransactionResponse::Joined { serial, missing }) if missing.is_empty() => Some(*serial),
             Ok(_) | Err(_) => None,
@@ -241,14 +241,14 @@ impl World {
     /// Reports to the origin of a request that its outcome is unknown.
     pub(super) fn fail_relay(&mut self, relay: Relay) {
         match relay {
-            Relay::Operation(sender) | Relay::Offsets(sender) | Relay::Write(Write { sender, .. }) => {
+            Relay::Operation(sender) | Relay::Offsets(sender) | Relay::Write(RelayedWrite { sender, .. }) => {
                 self.answer_sender(sender, None);
             }
             Relay::Marker(caller, ..) => self.return_call(caller, false),
         }
     }
 
-    fn verify(&mut self, write: Write) {
+    fn verify(&mut self, write: RelayedWrite) {
         let coordinator = self.internal_group(TRANSACTIONS.name);
         match coordinator.and_then(|group| self.route(write.sender.life, group)) {
             Some(to) => self.send_hop(to, Hop::Verification(write)),
@@ -257,8 +257,8 @@ impl World {
         }
     }
 
-    fn append(&mut self, write: Write, serial: Option<Serial>) {
-        let Write { sender, version, producer, partition, content, since, asked_at, .. } = write;
+    fn append(&mut self, write: RelayedWrite, serial: Option<Serial>) {
+        let RelayedWrite { sender, version, producer, partition, content, since, asked_at, .. } = write;
         match (content, serial) {
             (Content::Batch(batch), _) => {
                 let last_marker =
