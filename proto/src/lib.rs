@@ -17,6 +17,7 @@ pub mod batch;
 pub mod command;
 pub mod cursor;
 pub mod entry;
+pub mod group_map;
 pub mod limits;
 pub mod metadata;
 pub mod payload;
