@@ -237,16 +237,19 @@ impl Sender {
     }
 
     fn reply(&mut self, reply: api::ProduceReply) {
-        let Some(Request { node, lane: index, number }) = self.in_flight.remove(reply.correlation_id) else {
+        let now = clock::monotonic();
+        let Some(Request { node, lane: index, number, .. }) =
+            self.in_flight.answered(reply.correlation_id, now)
+        else {
             return;
         };
-        self.stalls.answered(node, clock::monotonic());
+        self.stalls.answered(node, now);
         self.mark(index);
         let entry = &mut self.lanes[index];
         match reply.result {
             Some(api::produce_reply::Result::Produced(produced)) => {
                 if produced.throttle_ms > 0 {
-                    self.stalls.throttled_at.insert(node, clock::monotonic());
+                    self.stalls.throttled_at.insert(node, now);
                 }
                 entry.backoff.reset();
                 entry.stale_view = None;
@@ -403,7 +406,7 @@ impl Sender {
             let Some(node) = self.route(index) else { break };
             let id = self.streams[&node].id;
             let Some(outgoing) = self.lanes[index].lane.send_next(id, now) else { break };
-            self.send(index, node, outgoing);
+            self.send(index, node, outgoing, now);
         }
         if self.lanes[index].stall_check_at.is_none() {
             // Schedule a check now. If the new request or connection gets no response, nothing else wakes this lane.
@@ -415,7 +418,7 @@ impl Sender {
     /// Moves a partition's ready batches from its queue to its send state. If a batch is still collecting records,
     /// returns the time of its first record.
     fn take_queued(&mut self, index: usize, now: Instant) -> Option<Instant> {
-        let linger = self.linger(index);
+        let linger = self.linger(index, now);
         let entry = &mut self.lanes[index];
         let config = &self.shared.config;
         let (taken, left_since) = entry.queue.take(|since| {
@@ -434,9 +437,9 @@ impl Sender {
 
     /// Returns how long a batch that is not full waits for more records. `None` means that it waits until the broker
     /// answers one of the partition's batches in flight.
-    fn linger(&self, index: usize) -> Option<Duration> {
+    fn linger(&self, index: usize, now: Instant) -> Option<Duration> {
         let (config, LaneEntry { lane, sent_to, .. }) = (&self.shared.config, &self.lanes[index]);
-        let by_backlog = sent_to.map_or(Duration::ZERO, |node| self.in_flight.wait(node));
+        let by_backlog = sent_to.map_or(Duration::ZERO, |node| self.in_flight.wait(node, now));
         let has_room = if by_backlog.is_zero() { lane.can_accept() } else { lane.is_empty() };
         has_room.then(|| config.linger.max(by_backlog.min(config.delivery_timeout / 4)))
     }
@@ -501,12 +504,13 @@ impl Sender {
         }
     }
 
-    fn send(&mut self, index: usize, node: NodeId, outgoing: Outgoing) {
+    fn send(&mut self, index: usize, node: NodeId, outgoing: Outgoing, sent_at: Instant) {
         self.lanes[index].sent_to = Some(node);
         let queue = &self.lanes[index].queue;
         self.next_id += 1;
         let correlation_id = self.next_id;
-        self.in_flight.insert(correlation_id, Request { node, lane: index, number: outgoing.number });
+        self.in_flight
+            .insert(correlation_id, Request { node, lane: index, number: outgoing.number, sent_at });
         let timeout = time_left(outgoing.deadline).unwrap_or(Duration::from_millis(1));
         let request = api::ProduceRequest {
             correlation_id,
@@ -524,7 +528,7 @@ impl Sender {
     }
 
     fn set_timer(&mut self, index: usize, gathering_since: Option<Instant>, now: Instant) {
-        let (config, linger) = (&self.shared.config, self.linger(index));
+        let (config, linger) = (&self.shared.config, self.linger(index, now));
         let entry = &mut self.lanes[index];
         let gathering = gathering_since.map(|since| match linger {
             Some(linger) => (since + linger).min(now + RECHECK_INTERVAL).max(since + config.linger),
