@@ -13,9 +13,13 @@ static TRIMS: AtomicU32 = AtomicU32::new(0);
 /// A fetch response uses buffers of 1 to 3 MiB. By default glibc releases them after each response, so every page must
 /// be mapped and zeroed again for the next. Other C libraries have no such options. Call this before starting a second
 /// thread.
+///
+/// Also turns off glibc's fast bins. Every allocation of 1 KiB or more, such as a batch, would first merge all of them.
 pub fn keep_large_buffers() {
     #[cfg(target_env = "gnu")]
-    for (option, bytes) in [(libc::M_MMAP_THRESHOLD, 4 << 20), (libc::M_TRIM_THRESHOLD, 8 << 20)] {
+    for (option, bytes) in
+        [(libc::M_MMAP_THRESHOLD, 4 << 20), (libc::M_TRIM_THRESHOLD, 8 << 20), (libc::M_MXFAST, 0)]
+    {
         // SAFETY: `mallopt` stores a number in the allocator's state, which no other thread uses yet: `main` calls this first.
         let stored = unsafe { libc::mallopt(option, bytes) };
         debug_assert_eq!(stored, 1, "mallopt rejected the value {bytes} for option {option}");
