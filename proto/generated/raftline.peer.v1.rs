@@ -1485,7 +1485,7 @@ pub struct Side {
     /// Whole entries, back to back.
     #[prost(bytes = "bytes", tag = "15")]
     pub entries: ::prost::bytes::Bytes,
-    #[prost(oneof = "side::Message", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
+    #[prost(oneof = "side::Message", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9")]
     pub message: ::core::option::Option<side::Message>,
 }
 /// Nested message and enum types in `Side`.
@@ -1515,6 +1515,9 @@ pub mod side {
         /// numbers: first index, size and header hash.
         #[prost(message, tag = "8")]
         Install(super::InstallSegments),
+        /// Tells the leader that the sender serves consumers, and so needs each commit index without delay. Since level 13.
+        #[prost(message, tag = "9")]
+        HasReaders(super::Done),
     }
 }
 /// The leader's commit index, sent after a majority has confirmed its leadership since the request.

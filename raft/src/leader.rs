@@ -376,6 +376,9 @@ impl Raft {
         for progress in &mut leading.peers {
             let limit = witnessed.filter(|_| self.log.membership().witnesses.contains(&progress.node));
             let last = limit.map_or(last, |limit| limit.max(Index(progress.next.get() - 1)));
+            if self.holds_commit_notices && progress.lacks_only_commit(last) {
+                continue;
+            }
             let Some(order) = progress.order(last, (self.commit, round), &self.config) else { continue };
             let before = Index(order.from.get() - 1);
             let previous =

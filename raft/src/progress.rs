@@ -189,6 +189,14 @@ impl Progress {
             && self.confirmed >= self.wanted_round
     }
 
+    /// Returns whether everything has been sent to the peer, except perhaps the commit index.
+    pub(crate) fn lacks_only_commit(&self, last: Index) -> bool {
+        self.phase == Phase::Stream
+            && self.next > last
+            && self.sent_round >= self.wanted_round
+            && self.notice == EmptyAppend::None
+    }
+
     /// Returns whether the peer has not replied to any append for `span`.
     pub(crate) fn is_silent(&self, now: Monotonic, span: core::time::Duration) -> bool {
         self.asked_since.is_some_and(|since| now >= since + span)

@@ -53,6 +53,7 @@ pub struct Raft {
     /// The peer nodes that are up, sorted.
     pub(crate) up: Vec<NodeId>,
     pub(crate) ack_wanted: AckWanted,
+    pub(crate) holds_commit_notices: bool,
     /// Whether startup truncated invalid data at the end of the log. See [`Recovered::torn`].
     pub(crate) torn: bool,
     /// Set if startup truncated an invalid end of the log, which may have held acknowledged entries. It restricts this
@@ -142,6 +143,7 @@ impl Raft {
             grants_from,
             up: Vec::new(),
             ack_wanted: AckWanted::Durable,
+            holds_commit_notices: false,
             torn,
             torn_wait: torn.then(|| Box::new(TornTailWait::new(now))),
             first_wait: limits::FIRST_WAIT,
@@ -244,6 +246,13 @@ impl Raft {
     /// Sets the kind of acknowledgement that this replica requests in its appends while it leads.
     pub fn set_ack_wanted(&mut self, ack: AckWanted) {
         self.ack_wanted = ack;
+    }
+
+    /// Sets whether this replica, as the leader, withholds appends that would only announce a new commit index. Other
+    /// appends still carry the index. End the hold within [`crate::config::Config::resend`], or the followers count as
+    /// making no progress.
+    pub fn hold_commit_notices(&mut self, is_held: bool) {
+        self.holds_commit_notices = is_held;
     }
 
     /// Returns all members except this replica.

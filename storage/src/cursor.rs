@@ -7,6 +7,7 @@ use crate::index::Point;
 use crate::log::Log;
 use crate::recover::gap_in;
 use crate::segment::{Segment, SegmentHeader};
+use crate::tail::{LogTail, TailLookup};
 use bytes::Bytes;
 use raftline_proto::entry::gap::Gap;
 use raftline_proto::entry::{EntryError, EntryHeader, EntryKind, HEADER_BYTES};
@@ -21,7 +22,9 @@ impl<D: Disk> Log<D> {
         }
         match self.segment_of(from) {
             Some(nth) => {
-                let mut cursor = self.cursor_from(nth, self.segments[nth].index.by_index(from));
+                let in_tail = self.point_in_tail(nth, |header| header.id.index <= from);
+                let mut cursor =
+                    self.cursor_from(nth, in_tail.or_else(|| self.segments[nth].index.by_index(from)));
                 cursor.skip_below = from;
                 cursor
             }
@@ -33,26 +36,31 @@ impl<D: Disk> Log<D> {
     /// keeps that copy for the write-ahead journal. Reading it lets a leader send new entries without a system call.
     fn cursor_in_copy(&self, from: Index) -> Option<EntryCursor<'_, D>> {
         let (last, redo) = (self.segments.last()?, self.durability.redo.as_ref()?);
-        if (last.header.sequence, last.end) != (redo.sequence, redo.end())
-            || redo.bytes.len() as u64 > WINDOW_BYTES
-        {
+        let bytes = redo.latest();
+        if (last.header.sequence, last.end) != (redo.sequence, redo.end) {
             return None;
         }
-        let mut rest = &redo.bytes[..];
-        let mut header = EntryHeader::decode(rest).ok().filter(|first| first.id.index <= from)?;
-        while header.id.index < from {
-            rest = rest.get(usize::try_from(header.entry_bytes()).ok()?..)?;
-            header = EntryHeader::decode(rest).ok()?;
-        }
-        let (nth, at) = (self.segments.len() - 1, last.end - rest.len() as u64);
-        let window = Window { bytes: Bytes::copy_from_slice(rest), nth, at };
+        let first = EntryHeader::decode(bytes).ok().filter(|first| first.id.index <= from)?;
+        let (nth, at) = (self.segments.len() - 1, last.end - bytes.len() as u64);
         Some(EntryCursor {
             at,
-            index: from,
-            offset: header.base_offset,
-            window,
+            index: first.id.index,
+            offset: first.base_offset,
+            skip_below: from,
+            window: Window { bytes: bytes.clone(), nth, at },
             ..self.cursor_from(nth, None)
         })
+    }
+
+    /// Returns the last place in the tail of segment `nth` at which a cursor can start and whose entry satisfies
+    /// `is_early`. Starting there saves a reader of new entries any access to the file.
+    pub(crate) fn point_in_tail(&self, nth: usize, is_early: impl Fn(&EntryHeader) -> bool) -> Option<Point> {
+        let (at, header) = self.tail_of(&self.segments[nth])?.last_chunk_where(is_early)?;
+        Some(Point::of(&header, at))
+    }
+
+    fn tail_of(&self, segment: &Segment) -> Option<&LogTail<D::File>> {
+        self.tail.as_deref().filter(|tail| tail.sequence == segment.header.sequence)
     }
 
     /// Returns a cursor in segment `nth`, at the entry that the sparse index element `point` names, or else at the
@@ -238,10 +246,26 @@ impl<D: Disk> EntryCursor<'_, D> {
 
     /// Reads these bytes from the segment, unless the current buffer already holds them.
     fn load_window(&mut self, segment: &Segment, nth: usize, from: u64, up_to: u64) -> Result<(), ReadError> {
+        if self.window.holds(nth, from, up_to) {
+            return Ok(());
+        }
+        let found =
+            self.log.tail_of(segment).map_or(TailLookup::File { up_to: u64::MAX }, |tail| tail.lookup(from));
+        self.window = match found {
+            TailLookup::Memory(chunk) => Window { bytes: chunk.bytes, nth, at: chunk.at },
+            TailLookup::File { up_to: written } => {
+                let end = segment.end.min(written).min(up_to.max(from + self.ahead));
+                Window { bytes: self.log.bytes_of(segment, from, end, self.source)?, nth, at: from }
+            }
+        };
         if !self.window.holds(nth, from, up_to) {
-            let end = segment.end.min(up_to.max(from + self.ahead));
-            self.window =
-                Window { bytes: self.log.bytes_of(segment, from, end, self.source)?, nth, at: from };
+            // The file and each chunk of the tail end with a whole entry, so this entry's size is corrupt.
+            let available = (self.window.at + self.window.bytes.len() as u64).saturating_sub(from);
+            return Err(self.corrupt(
+                segment,
+                from,
+                EntryError::Truncated { needed: up_to - from, available }.into(),
+            ));
         }
         Ok(())
     }

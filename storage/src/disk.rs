@@ -125,6 +125,9 @@ pub trait Disk: Clone + Send + Sync + 'static {
 /// An open file. Methods take `&self`: an fsync may run concurrently with writes, and covers those that finished before
 /// it.
 pub trait DiskFile: Send + Sync + 'static {
+    /// The unit of [`DiskFile::write_direct`]. It divides 4 KiB, the unit in which segment files are preallocated.
+    const BLOCK_BYTES: u64 = 4096;
+
     /// Returns the file's size in bytes.
     ///
     /// # Errors
@@ -144,6 +147,17 @@ pub trait DiskFile: Send + Sync + 'static {
     /// # Errors
     /// After an error, any subset of the bytes may be in the file.
     fn write_at(&self, parts: &[IoSlice<'_>], at: u64) -> io::Result<()>;
+
+    /// Writes whole blocks past the page cache: `parts` at `at`, which starts a block, and then zeros up to the end of
+    /// the last block. The bytes below `new_from` must equal those in the file. The write is not durable before an fsync.
+    ///
+    /// Returns false if direct I/O is not possible now. The caller must then use [`DiskFile::write_at`].
+    ///
+    /// # Errors
+    /// As [`DiskFile::write_at`].
+    fn write_direct(&self, _parts: &[IoSlice<'_>], _at: u64, _new_from: u64) -> io::Result<bool> {
+        Ok(false)
+    }
 
     /// Fills `into` with the bytes starting at `at`.
     ///

@@ -11,13 +11,13 @@
 //! 3. The fsync completes. The last entry at or below its position is now 3, so only 3 counts as durable.
 
 use crate::disk::{DirHold, Disk};
-use crate::journal::{REDO_BYTES_MAX, Redo};
+use crate::journal::{Appends, REDO_BYTES_MAX};
 use crate::log::{Durability, Log};
 use crate::segment::SegmentHeader;
 use crate::sync::{Evictable, SyncPoint, SyncTicket};
 use crate::trim::PendingStart;
+use bytes::Bytes;
 use raftline_proto::ids::{EntryId, Position};
-use std::io::IoSlice;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -43,14 +43,15 @@ impl<D: Disk> Log<D> {
             files.push(Arc::clone(file));
         }
         // The redo bytes must start at the confirmed position, because the previous ticket may have been dropped.
-        let is_all = |redo: &Redo| {
-            (redo.base_position + redo.at, redo.base_position + redo.end()) == (durability.through, through)
+        let is_all = |redo: &Appends| {
+            (redo.base_position + redo.at, redo.base_position + redo.end) == (durability.through, through)
         };
         let is_one_append = files.len() == 1 && durability.dirs.is_empty() && self.pending_start.is_none();
         Some(SyncTicket {
             redo: durability.redo.take().filter(|redo| is_one_append && is_all(redo)),
             disk: self.files.disk.clone(),
             files,
+            tail: self.tail.clone(),
             evictable: unread,
             _holds: durability.dirs.iter().map(|(_, _, hold)| Arc::clone(hold)).collect(),
             dirs: durability.dirs.iter().map(|(dir, ..)| dir.clone()).collect(),
@@ -85,12 +86,7 @@ impl<D: Disk> Log<D> {
             durability.last = id;
             durability.marks.pop_front();
         }
-        if durability.marks.is_empty() {
-            // Release the memory, because most logs now stay idle.
-            durability.marks.shrink_to_fit();
-            durability.files.shrink_to_fit();
-            durability.dirs.shrink_to_fit();
-        }
+        durability.dirs.shrink_to_fit();
         // If a dead segment cannot be removed now, retry at the next confirmation or startup.
         let files = &self.files;
         durability.dead.retain(|(sequence, after)| *after > position || files.remove(*sequence).is_err());
@@ -112,18 +108,18 @@ impl<D: Disk> Durability<D> {
         self.sync_bytes_mean = self.sync_bytes_mean - self.sync_bytes_mean / 8 + bytes / 8;
     }
 
-    /// Keeps a copy of the entries written at file offset `at`, so that the shared write-ahead journal can make them
-    /// durable. Does so only while the unsynced writes are small and contiguous.
-    pub(crate) fn note_appended(&mut self, header: &SegmentHeader, at: u64, parts: &[IoSlice<'_>]) {
-        let SegmentHeader { group, sequence, base_position, .. } = *header;
-        let before = self.redo.take().filter(|redo| (redo.sequence, redo.end()) == (sequence, at));
-        let bytes: usize = parts.iter().map(|part| part.len()).sum();
-        if (before.as_ref().map_or(0, |redo| redo.bytes.len()) + bytes) as u64 <= REDO_BYTES_MAX {
-            let mut redo = before
-                .unwrap_or_else(|| Box::new(Redo { group, sequence, base_position, at, bytes: Vec::new() }));
-            redo.bytes.reserve(bytes);
-            parts.iter().for_each(|part| redo.bytes.extend_from_slice(part));
-            self.redo = Some(redo);
+    /// Returns whether the appends since the last requested fsync are small enough for the shared journal, if they end
+    /// at `through`.
+    pub(crate) fn fits_journal(&self, through: Position) -> bool {
+        through.since(self.ticketed) <= REDO_BYTES_MAX
+    }
+
+    /// Keeps the entries appended at file offset `at` for the shared journal. Without a `copy`, the next fsync cannot
+    /// use the journal.
+    pub(crate) fn note_appended(&mut self, header: &SegmentHeader, at: u64, copy: Option<Bytes>) {
+        match (&mut self.redo, copy) {
+            (Some(redo), Some(copy)) if (redo.sequence, redo.end) == (header.sequence, at) => redo.push(copy),
+            (redo, copy) => *redo = copy.map(|copy| Box::new(Appends::new(header, at, copy))),
         }
     }
 

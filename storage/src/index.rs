@@ -21,6 +21,13 @@ pub(crate) struct Point {
     time_max: Option<Timestamp>,
 }
 
+impl Point {
+    /// Returns a starting place that is not part of an index: the entry `header` at file offset `at`.
+    pub(crate) const fn of(header: &EntryHeader, at: u64) -> Self {
+        Self { index: header.id.index, offset: header.base_offset, at, time_max: None }
+    }
+}
+
 /// The sparse index of one segment. Its points ascend in every field.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SparseIndex {

@@ -1,20 +1,22 @@
 //! The shared write-ahead journal, which makes small appends to many logs durable with one write and one fsync
 //! (docs/decisions/0030).
 //!
-//! Entries are still written to their segments. Each batch of fsyncs (a *round*) copies them into the journal, and a
-//! later *checkpoint* fsyncs the segments. The file has two halves, and one filling of a half is a *lap*. One half
+//! Each batch of fsyncs (a *round*) copies the new entries into the journal. A later *checkpoint* writes the logs' tails
+//! and fsyncs the segments. The file has two halves, and one filling of a half is a *lap*. One half
 //! accepts records while the other is checkpointed. Startup replays the records into the segments.
 //!
 //! A record names a file and an offset, and the bytes there never change. The order of records is therefore irrelevant,
 //! and replaying one twice is harmless as long as the file is the same. See [`SharedJournal::release`].
 //!
-//! Reading order: this file, `jobs`, `layout`, `replay`, `overlay`.
+//! Reading order: this file, `appends`, `jobs`, `layout`, `replay`, `overlay`.
 
+mod appends;
 mod jobs;
 mod layout;
 mod overlay;
 mod replay;
 
+pub(crate) use appends::Appends;
 pub use jobs::{JournalJob, JournalJobDone, JournalWrite};
 pub use layout::Redo;
 pub use overlay::{Overlay, OverlayFile};
@@ -22,11 +24,12 @@ pub use replay::{Replayed, mark_torn, replay, replay_and_keep, sync_logs, write_
 
 use crate::disk::Disk;
 use crate::sync::SyncTicket;
+use crate::tail::UnsyncedFile;
 use jobs::{JobOutcome, JournalTask};
 use layout::LapHeader;
+use raftline_proto::group_map::GroupMap;
 use raftline_proto::ids::{GroupId, Incarnation};
 use raftline_proto::time::Monotonic;
-use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -49,6 +52,11 @@ const ROUND_LOGS_MIN: usize = 2;
 pub struct LapLimits {
     /// The size of each of the two regions of a newly created journal file: a multiple of 8, at most 1 GiB.
     pub bytes: u64,
+    /// The size to which the regions are enlarged once many logs use the journal. A checkpoint costs one fsync per log,
+    /// so it must then be rarer.
+    pub large_bytes: u64,
+    /// The number of segment files in one region from which the journal is enlarged.
+    pub large_from_files: usize,
     /// How long one of the journal file's two regions accepts records, counted from its first record.
     pub age: Duration,
     /// The maximum number of segment files that one of the journal file's two regions may hold appends for. The limit
@@ -71,6 +79,18 @@ pub struct SharedJournal<D: Disk> {
     /// Set if the last write to the journal failed, which leaves an unwritten range in the file. No record may be
     /// written after that range, because replay would take the range for corruption or for the journal's end.
     has_hole: Arc<AtomicBool>,
+    growth: Growth,
+}
+
+/// The progress of replacing the journal file with a larger one, which is tried once per process. Meanwhile the logs
+/// fsync their own files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Growth {
+    NotNeeded,
+    /// The old file accepts no records, and waits for its checkpoints.
+    Draining,
+    Creating,
+    Tried,
 }
 
 enum JournalFile<D: Disk> {
@@ -91,8 +111,10 @@ struct Lap<D: Disk> {
     /// The total size of the records in this region of the journal file.
     end: u64,
     /// The segment files whose appends this region of the journal file holds, by Raft group.
-    files: BTreeMap<GroupId, Vec<Arc<D::File>>>,
+    files: GroupMap<Vec<UnsyncedFile<D::File>>>,
     file_count: usize,
+    /// Whether the region filled up so quickly that the other one may be full before a slow checkpoint has finished.
+    is_urgent: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -112,7 +134,14 @@ enum LapStage {
 
 impl<D: Disk> Lap<D> {
     fn new(header: LapHeader) -> Self {
-        Self { header, stage: LapStage::Empty, end: 0, files: BTreeMap::new(), file_count: 0 }
+        Self {
+            header,
+            stage: LapStage::Empty,
+            end: 0,
+            files: GroupMap::default(),
+            file_count: 0,
+            is_urgent: false,
+        }
     }
 
     fn is_open(&self) -> bool {
@@ -121,18 +150,29 @@ impl<D: Disk> Lap<D> {
 
     /// Reserves space in this region of the journal for a record that belongs to the segment `file`. Returns false if
     /// the record does not fit.
-    fn take(&mut self, redo: &Redo, file: &Arc<D::File>, files_max: usize) -> bool {
-        let held = self.files.get(&redo.group);
-        let is_new = !held.is_some_and(|held| held.iter().any(|held| Arc::ptr_eq(held, file)));
-        if self.end + redo.record_bytes() > self.header.bytes || is_new && self.file_count >= files_max {
+    fn take(&mut self, redo: &Appends, segment: &UnsyncedFile<D::File>, files_max: usize) -> bool {
+        if self.end + redo.record_bytes() > self.header.bytes {
             return false;
         }
-        self.end += redo.record_bytes();
-        if is_new {
-            self.files.entry(redo.group).or_default().push(Arc::clone(file));
-            self.file_count += 1;
+        let held = self.files.get_mut(&redo.group).into_iter().flatten();
+        match held.rev().find(|held| Arc::ptr_eq(&held.file, &segment.file)) {
+            // A log replaces its tail only when that is empty.
+            Some(held) => held.tail.clone_from(&segment.tail),
+            None if self.file_count >= files_max => return false,
+            None => {
+                self.files.get_or_insert_with(redo.group, || Vec::with_capacity(1)).push(segment.clone());
+                self.file_count += 1;
+            }
         }
+        self.end += redo.record_bytes();
         true
+    }
+
+    /// Returns whether so many logs write so much that the journal should be larger.
+    fn is_too_small(&self, limits: &LapLimits) -> bool {
+        self.header.bytes < limits.large_bytes
+            && self.file_count >= limits.large_from_files
+            && self.end >= self.header.bytes / 8
     }
 }
 
@@ -158,6 +198,7 @@ impl<D: Disk> SharedJournal<D> {
             file: JournalFile::Absent,
             laps: Vec::new(),
             has_hole: Arc::default(),
+            growth: Growth::NotNeeded,
         };
         if let Some((file, headers)) = renewed {
             journal.begin(file, headers);
@@ -196,6 +237,9 @@ impl<D: Disk> SharedJournal<D> {
             // is behind with a checkpoint.
             small.iter_mut().for_each(|ticket| ticket.through.is_for_journal = true);
         }
+        if matches!(self.growth, Growth::Draining | Growth::Creating) {
+            return None;
+        }
         // An open lap also accepts a single log, because an fsync of that log's file would have to write all its
         // journaled bytes.
         let half = self.laps.iter().position(Lap::is_open).or_else(|| {
@@ -206,9 +250,11 @@ impl<D: Disk> SharedJournal<D> {
         let (mut write, mut is_full) =
             (JournalWrite::new(Arc::clone(file), lap.header, lap.end, Arc::clone(&self.has_hole)), false);
         for ticket in small {
-            match ticket.redo.take_if(|redo| lap.take(redo, &ticket.files[0], self.limits.files)) {
+            let segment = UnsyncedFile { file: Arc::clone(&ticket.files[0]), tail: ticket.tail.clone() };
+            match ticket.redo.take_if(|redo| lap.take(redo, &segment, self.limits.files)) {
                 Some(redo) => {
-                    write.push(*redo, ticket.files.remove(0));
+                    write.push(*redo, segment);
+                    ticket.files.clear();
                     ticket.through.is_for_journal = true;
                 }
                 None => is_full = true,
@@ -216,6 +262,11 @@ impl<D: Disk> SharedJournal<D> {
         }
         // End the lap if another round of this size would not fit.
         is_full |= lap.end + write.bytes() > lap.header.bytes;
+        if self.growth == Growth::NotNeeded && lap.is_too_small(&self.limits) {
+            (self.growth, is_full) = (Growth::Draining, true);
+        }
+        lap.is_urgent =
+            is_full && !matches!(lap.stage, LapStage::Open(until) if until <= now + self.limits.age * 2 / 3);
         lap.stage = match lap.stage {
             _ if lap.end == 0 => LapStage::Empty,
             _ if is_full => LapStage::Ended,
@@ -269,14 +320,18 @@ impl<D: Disk> SharedJournal<D> {
     /// Returns the journal's next job for another thread. The job either creates the journal file, or fsyncs the
     /// segments that a full region covers (a checkpoint). Call this only while no batch of fsyncs is running.
     pub fn next_job(&mut self) -> Option<JournalJob<D>> {
-        if !matches!(self.file, JournalFile::Wanted) {
+        let bytes = if matches!(self.file, JournalFile::Wanted) {
+            self.file = JournalFile::Creating;
+            self.limits.bytes
+        } else if self.growth == Growth::Draining && self.laps.iter().all(|lap| lap.stage == LapStage::Empty)
+        {
+            self.growth = Growth::Creating;
+            self.limits.large_bytes
+        } else {
             return self.next_checkpoint();
-        }
-        self.file = JournalFile::Creating;
-        let task = JournalTask::Create {
-            dir: self.dir.clone(),
-            headers: LapHeader::first(self.limits.bytes, self.owner),
         };
+        let task =
+            JournalTask::Create { dir: self.dir.clone(), headers: LapHeader::first(bytes, self.owner) };
         Some(JournalJob { disk: self.disk.clone(), task })
     }
 
@@ -286,8 +341,14 @@ impl<D: Disk> SharedJournal<D> {
         let JournalFile::Open(file) = &self.file else { return None };
         let lap = self.laps.iter_mut().find(|lap| lap.stage == LapStage::Ended)?;
         lap.stage = LapStage::InCheckpoint;
-        let segments = lap.files.values_mut().flat_map(std::mem::take).collect();
-        let task = JournalTask::Checkpoint { file: Arc::clone(file), segments, next: lap.header.renewed() };
+        let mut segments = Vec::with_capacity(lap.file_count);
+        lap.files.for_each_mut(|files| segments.append(files));
+        let task = JournalTask::Checkpoint {
+            file: Arc::clone(file),
+            segments,
+            next: lap.header.renewed(),
+            is_urgent: lap.is_urgent,
+        };
         Some(JournalJob { disk: self.disk.clone(), task })
     }
 
@@ -297,7 +358,13 @@ impl<D: Disk> SharedJournal<D> {
     /// An fsync failed. Never retry: stop the process.
     pub fn done(&mut self, now: Monotonic, done: JournalJobDone<D>) -> io::Result<()> {
         let later = now + self.limits.age;
+        // No checkpoint runs while a larger file is created, so `done` is the result of creating it.
+        let was_growing = self.growth == Growth::Creating;
+        if was_growing {
+            self.growth = Growth::Tried;
+        }
         match done.0? {
+            JobOutcome::NotCreated if was_growing => {}
             JobOutcome::Created(file, headers) => self.begin(file, headers),
             JobOutcome::NotCreated => self.file = JournalFile::Refused(later),
             JobOutcome::Renewed(header) => self.laps[header.half] = Lap::new(header),

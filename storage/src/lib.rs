@@ -1,7 +1,7 @@
 //! Raftline's storage: one segmented log per group, one state file per shard, and the disk abstraction beneath them.
 //!
-//! This crate opens no sockets, reads no clock and makes no protocol decisions. It starts threads only to replay the
-//! journal at startup.
+//! This crate opens no sockets, reads no clock and makes no protocol decisions. It starts threads only to replay and
+//! checkpoint the journal.
 //!
 //! After [`Log::open`], each turn makes any number of [`Log::append`] calls and one [`Log::write`]. [`Log::begin_sync`]
 //! then returns a ticket, which runs on any thread and is confirmed with [`Log::durable_through`]. Hard states use the
@@ -10,8 +10,8 @@
 //!
 //! [`compact`] follows the same pattern: run a job on any thread, then install its result.
 //!
-//! Reading order: [`disk`] (the traits), [`real`] with `bytes_in_memory` and `map`, [`sim`], [`segment`], `index`,
-//! `recover`, [`log`], `write_buffer`, `roll`, `allocate`, `reserve`, `files`, `durable`, `truncate`, `trim`, `footer`,
+//! Reading order: [`disk`] (the traits), [`real`] with `bytes_in_memory`, `map` and `direct`, [`sim`], [`segment`], `index`,
+//! `recover`, [`log`], `write_buffer`, `write`, `tail`, `roll`, `allocate`, `reserve`, `files`, `durable`, `truncate`, `trim`, `footer`,
 //! `segment_summary`, `summary_drafts`, `snapshot_repair`, `strays`, [`repair`], [`ship`], `cursor`, [`read`], `read_view`, `deferred`, [`scrub`],
 //! `listing`, [`compact`], [`sync`], [`journal`], [`state`], [`error`]. `FORMAT.md` has the byte layouts.
 mod allocate;
@@ -19,6 +19,7 @@ mod bytes_in_memory;
 pub mod compact;
 mod cursor;
 mod deferred;
+mod direct;
 pub mod disk;
 mod durable;
 pub mod error;
@@ -48,8 +49,10 @@ pub mod state;
 mod strays;
 mod summary_drafts;
 pub mod sync;
+mod tail;
 mod trim;
 mod truncate;
+mod write;
 mod write_buffer;
 
 pub use allocate::Allocation;
@@ -67,7 +70,7 @@ pub use log::{Log, LogOptions};
 pub use map::{lease_file, pages_lost};
 pub use read::{BatchesRead, EntriesRead, Receiver};
 pub use read_view::{BegunRead, ReadView};
-pub use real::RealDisk;
+pub use real::{RealDisk, take_uncached_bytes};
 pub use recover::{Recovery, SegmentReport};
 pub use reserve::{SpaceDemand, SpaceStatus};
 pub use scrub::{Scrub, Scrubbed, Suspect};
@@ -79,4 +82,5 @@ pub use state::{
 };
 pub use strays::quarantine_strays;
 pub use sync::{SyncPart, SyncPoint, SyncSet, SyncTicket};
+pub use tail::{TailBudget, TailLimits};
 pub use trim::{ExpiredPrefix, TrimReport};

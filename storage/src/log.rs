@@ -6,15 +6,16 @@
 use crate::allocate::{BlankFile, FillProgress};
 use crate::compact::{self, TempFiles};
 use crate::disk::{DirHold, Disk, DiskFile};
-use crate::error::{AppendError, OpenError};
+use crate::error::OpenError;
 use crate::files::OpenFiles;
-use crate::journal::Redo;
+use crate::journal::Appends;
 use crate::memberships::Memberships;
 use crate::recover::{self, Footers, Recovery};
-use crate::roll::{NEW_LOG_DIRS, grow};
+use crate::roll::NEW_LOG_DIRS;
 use crate::segment::{Segment, SegmentStart};
 use crate::segment_summary::SegmentSummary;
 use crate::summary_drafts::SummaryDrafts;
+use crate::tail::LogTail;
 use crate::trim::{PendingStart, TrimReport};
 use crate::truncate::PendingSegment;
 use crate::write_buffer::WriteBuffer;
@@ -24,6 +25,7 @@ use raftline_proto::ids::{EntryId, GroupId, Index, Offset, Position, Term};
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
 
 /// The limits at which a segment is sealed. They may change while the log is open.
@@ -57,6 +59,8 @@ pub struct Log<D: Disk> {
     pub(crate) summaries: VecDeque<SegmentSummary>,
     pub(crate) drafts: SummaryDrafts,
     pub(crate) write_buffer: WriteBuffer,
+    /// The last segment's entries that are not in its file yet. It may be empty.
+    pub(crate) tail: Option<Arc<LogTail<D::File>>>,
     pub(crate) durability: Durability<D>,
     /// The segment that a truncation or reset still has to create, because there was no disk space for it. Both
     /// operations continue the log in a new segment.
@@ -75,6 +79,9 @@ pub struct Log<D: Disk> {
     pub(crate) read_only: bool,
     /// Whether the last entry came from another replica.
     pub(crate) is_following: bool,
+    /// Whether a consumer has read from this log since its last segment was started. Appends must then stay in the page
+    /// cache.
+    pub(crate) has_consumers: AtomicBool,
     /// The temporary files of the compaction in progress.
     pub(crate) compacting: Weak<TempFiles<D>>,
 }
@@ -103,7 +110,7 @@ pub(crate) struct Durability<D: Disk> {
     pub(crate) tickets: u64,
     /// A copy of the bytes written since the last fsync was requested, for the shared journal. Kept only while the
     /// writes are small and contiguous.
-    pub(crate) redo: Option<Box<Redo>>,
+    pub(crate) redo: Option<Box<Appends>>,
     /// Whether the last fsynced writes were small enough for the shared write-ahead journal. See [`crate::SyncPoint`].
     pub(crate) is_for_journal: bool,
 }
@@ -207,7 +214,7 @@ impl<D: Disk> Log<D> {
     /// Returns a read-only view of this log that has only the given segments.
     pub(crate) fn with_only(&self, files: OpenFiles<D>, segments: Vec<Segment>) -> Self {
         let log = Self::of(self.group, self.options, files, self.start, segments);
-        Self { terms: self.terms.clone(), read_only: true, ..log }
+        Self { terms: self.terms.clone(), tail: self.tail.clone(), read_only: true, ..log }
     }
 
     fn of(
@@ -230,6 +237,7 @@ impl<D: Disk> Log<D> {
             summaries: VecDeque::new(),
             drafts: SummaryDrafts::default(),
             write_buffer: WriteBuffer::default(),
+            tail: None,
             durability: Durability {
                 last: EntryId::ZERO,
                 through: Position::ZERO,
@@ -252,6 +260,7 @@ impl<D: Disk> Log<D> {
             recovery: Recovery::default(),
             read_only: false,
             is_following: false,
+            has_consumers: AtomicBool::new(false),
             compacting: Weak::new(),
         }
     }
@@ -442,11 +451,15 @@ impl<D: Disk> Log<D> {
         self.files.keep_one();
     }
 
-    /// Closes the files and maps of an idle log. They are reopened on demand.
+    /// Closes the files and maps of an idle log, and frees its buffers. The files are reopened on demand.
     pub fn close_idle(&mut self) {
         self.stop_filling();
         self.drafts = SummaryDrafts::default();
         self.files.close();
+        self.tail.take_if(|tail| tail.bytes() == 0);
+        self.write_buffer.shrink();
+        self.durability.marks.shrink_to_fit();
+        self.durability.files.shrink_to_fit();
     }
 
     /// Buffers an entry. The payload is the concatenation of both parts, of which the second may be empty.
@@ -483,64 +496,6 @@ impl<D: Disk> Log<D> {
         assert_eq!(header.id.index, last.index.next(), "entry {} after entry {last}", header.id);
         assert_eq!(header.base_offset, offset, "entry {} has an unexpected base offset", header.id);
         assert!(header.id.term >= last.term, "entry {} after entry {last}: the term falls", header.id);
-    }
-
-    /// Writes all buffered entries. They are then readable, and durable after the next fsync.
-    ///
-    /// # Errors
-    /// Usually a full disk. The error names the last entry that the log holds, and the buffer is cleared.
-    pub fn write(&mut self) -> Result<(), AppendError> {
-        while let Some((bytes, time_max, place)) = self.write_buffer.first() {
-            let written = self.roll_if_needed(bytes, time_max, place).and_then(|()| self.write_run());
-            if let Err(source) = written {
-                self.write_buffer.clear();
-                return Err(AppendError { last: self.last(), source });
-            }
-        }
-        self.write_buffer.clear();
-        Ok(())
-    }
-
-    /// Writes as many buffered entries as fit in the last segment, at least one, in one call.
-    fn write_run(&mut self) -> io::Result<()> {
-        let LogOptions { segment_bytes, segment_ms } = self.options;
-        let Some(active) = self.segments.last_mut() else { return Ok(()) };
-        let free_bytes = segment_bytes.saturating_sub(active.end);
-        let base_offset = active.header.base_offset;
-        let run = self.write_buffer.run(free_bytes, active.index.time_first(), segment_ms, base_offset);
-        grow(&self.files, active, &mut self.filling, active.end + run.bytes, segment_bytes)?;
-        let file = self.files.get(active.header.sequence)?;
-        let slices = self.write_buffer.slices(&run);
-        if let Err(error) = file.write_at(&slices, active.end) {
-            // Some bytes may have been written. If other entries overwrote part of them, a later scan could mistake the
-            // rest for entries, so seal the segment.
-            self.sealed = true;
-            active.written = active.end + run.bytes;
-            return Err(error);
-        }
-        self.durability.note_appended(&active.header, active.end, &slices);
-        active.is_snapshot = self.write_buffer.begins_in_snapshot();
-        for entry in self.write_buffer.take(&run) {
-            let (header, time_max) = (entry.header, entry.time_max);
-            self.drafts.note(active, segment_bytes, header, entry.payload());
-            if let Some(payload) = entry.membership() {
-                self.memberships.push(header.id.index, payload);
-            }
-            active.index.note(&header, active.end, time_max);
-            if self.terms.last().is_none_or(|last| last.term != header.id.term) {
-                self.terms.reserve_exact(1);
-                self.terms.push(header.id);
-            }
-            active.end += header.entry_bytes();
-            active.up_to = header.id.index.next();
-            active.next_offset = header.next_offset();
-        }
-        active.written = active.end;
-        let position = active.end_position();
-        self.durability.note_written(&file, position);
-        let last = self.last();
-        self.durability.marks.push_back((position, last));
-        Ok(())
     }
 
     /// Returns the byte position after the last entry. While a truncation waits for disk space to create its new

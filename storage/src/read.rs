@@ -195,7 +195,11 @@ impl<D: Disk> Log<D> {
         if offset < self.start.1 {
             return Err(self.trimmed());
         }
-        Ok(self.segment_of_offset(offset).map(|nth| (nth, self.segments[nth].index.by_offset(offset))))
+        let point = |nth| {
+            let in_tail = self.point_in_tail(nth, |header| header.base_offset <= offset);
+            in_tail.or_else(|| self.segments[nth].index.by_offset(offset))
+        };
+        Ok(self.segment_of_offset(offset).map(|nth| (nth, point(nth))))
     }
 
     /// Returns the offset and timestamp of the first record at or after `timestamp`, among the batches that end at or

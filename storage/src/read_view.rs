@@ -11,6 +11,7 @@ use crate::read::{BatchesRead, PASSED_OVER_BYTES_MAX};
 use crate::segment::Segment;
 use raftline_proto::ids::Offset;
 use std::io;
+use std::sync::atomic::Ordering;
 
 /// The largest read that runs on the log's own thread. Reading and verifying this much takes about as long as a round
 /// trip to another thread.
@@ -54,6 +55,7 @@ impl<D: Disk> Log<D> {
         let Some((nth, point)) = self.locate_offset(from)? else {
             return Ok(BegunRead::Done(BatchesRead::default()));
         };
+        self.has_consumers.store(true, Ordering::Relaxed);
         let last = self.segments.len() - 1;
         let first = &self.segments[nth];
         let ahead =

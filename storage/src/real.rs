@@ -1,6 +1,7 @@
 //! Implements the disk traits on the operating system's file system.
 
 use crate::bytes_in_memory::BytesInMemory;
+use crate::direct::{self, DirectWrite};
 use crate::disk::{BadSector, DirHold, Disk, DiskFile, OUT_OF_DESCRIPTORS, is_bad_sector};
 use crate::map::{Map, begin_write_back};
 use crate::mounts;
@@ -8,6 +9,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use rustix::buffer::spare_capacity;
 use rustix::fs::{Advice, FallocateFlags};
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
 use std::io::{self, IoSlice};
@@ -71,6 +73,7 @@ impl RealDisk {
             sliced_up_to: AtomicU64::new(0),
             held: self.held.clone(),
             sync_failed: AtomicBool::new(false),
+            lacks_direct_io: AtomicBool::new(false),
             syncing: Mutex::new(()),
         }))
     }
@@ -175,6 +178,8 @@ pub struct RealFile {
     held: BytesInMemory,
     /// Set permanently by the first failed fsync.
     sync_failed: AtomicBool,
+    /// Set once the file system has refused a direct write.
+    lacks_direct_io: AtomicBool,
     /// Serialises fsyncs, because the kernel reports an error once and a concurrent fsync would appear to succeed.
     syncing: Mutex<()>,
 }
@@ -263,6 +268,8 @@ impl RealFile {
 }
 
 impl DiskFile for RealFile {
+    const BLOCK_BYTES: u64 = direct::BLOCK_BYTES as u64;
+
     fn len(&self) -> io::Result<u64> {
         Ok(self.file.metadata().map_err(|error| self.named(&error))?.len())
     }
@@ -282,6 +289,17 @@ impl DiskFile for RealFile {
             at += parts.iter().map(|part| part.len() as u64).sum::<u64>();
         }
         Ok(())
+    }
+
+    fn write_direct(&self, parts: &[IoSlice<'_>], at: u64, new_from: u64) -> io::Result<bool> {
+        if self.lacks_direct_io.load(Ordering::Relaxed) {
+            return Ok(false);
+        }
+        let end = at + parts.iter().map(|part| part.len() as u64).sum::<u64>();
+        self.assert_not_sliced(new_from, end.next_multiple_of(Self::BLOCK_BYTES));
+        let outcome = direct::write(&self.file, parts, at).map_err(|error| self.named(&error))?;
+        self.lacks_direct_io.store(outcome == DirectWrite::Unsupported, Ordering::Relaxed);
+        Ok(outcome == DirectWrite::Done)
     }
 
     fn read_at(&self, into: &mut [u8], at: u64) -> io::Result<()> {
@@ -346,6 +364,7 @@ impl DiskFile for RealFile {
             return Ok(bytes);
         }
         let count = usize::try_from(up_to.saturating_sub(from)).map_err(io::Error::other)?;
+        UNCACHED_BYTES.set(UNCACHED_BYTES.get() + (up_to - from));
         let mut bytes = Vec::new();
         bytes.try_reserve_exact(count).map_err(io::Error::other)?;
         while bytes.len() < count {
@@ -371,6 +390,15 @@ impl DiskFile for RealFile {
         bytes.truncate(count);
         Ok(self.held.hold(bytes))
     }
+}
+
+thread_local!(static UNCACHED_BYTES: Cell<u64> = const { Cell::new(0) });
+
+/// Returns how many bytes this thread has read with [`DiskFile::read`] that were not entirely in the page cache, since the
+/// last call.
+#[must_use]
+pub fn take_uncached_bytes() -> u64 {
+    UNCACHED_BYTES.take()
 }
 
 /// The outcome of an `fallocate` call.

@@ -51,6 +51,9 @@ impl<D: Disk> Log<D> {
         base_offset: Offset,
     ) -> io::Result<()> {
         assert!(!self.read_only, "the log of group {} was opened for reading only", self.group);
+        self.write_tail()?;
+        self.tail = None;
+        *self.has_consumers.get_mut() = false;
         let first_ever = self.segments.is_empty();
         if first_ever && self.blank.is_none() {
             self.files.disk.create_dir_all(&self.files.dir)?;

@@ -37,6 +37,8 @@ pub struct SimCounters {
     pub dir_syncs: u64,
     /// Successful write calls.
     pub writes: u64,
+    /// The number of `writes` that used direct I/O.
+    pub direct_writes: u64,
     /// Bytes written, excluding zero-filling.
     pub bytes_written: u64,
     /// Files opened or created.
@@ -340,6 +342,8 @@ impl SimFile {
 }
 
 impl DiskFile for SimFile {
+    const BLOCK_BYTES: u64 = 512;
+
     fn len(&self) -> io::Result<u64> {
         Ok(self.bytes.lock().len())
     }
@@ -367,6 +371,17 @@ impl DiskFile for SimFile {
         shared.counters.writes += 1;
         shared.counters.bytes_written += total;
         Ok(())
+    }
+
+    fn write_direct(&self, parts: &[IoSlice<'_>], at: u64, new_from: u64) -> io::Result<bool> {
+        assert!(at.is_multiple_of(Self::BLOCK_BYTES), "a direct write starts at a block");
+        assert!((at..at + Self::BLOCK_BYTES).contains(&new_from), "a direct write repeats less than a block");
+        let mut blocks: Vec<u8> = parts.iter().flat_map(|part| part.iter().copied()).collect();
+        let block_bytes = usize::try_from(Self::BLOCK_BYTES).map_err(io::Error::other)?;
+        blocks.resize(blocks.len().next_multiple_of(block_bytes), 0);
+        self.write_at(&[IoSlice::new(&blocks)], at)?;
+        self.shared.lock().counters.direct_writes += 1;
+        Ok(true)
     }
 
     fn read_at(&self, into: &mut [u8], at: u64) -> io::Result<()> {

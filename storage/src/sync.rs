@@ -1,8 +1,9 @@
 //! Runs fsyncs. A *ticket* lists the fsyncs that one log needs, and a *round* runs the tickets of many logs together.
 
 use crate::disk::{DirHold, Disk, DiskFile};
-use crate::journal::{JournalWrite, Redo};
+use crate::journal::{Appends, JournalWrite};
 use crate::state::{Rewrite, StateTicket, StateWork};
+use crate::tail::{LogTail, UnsyncedFile};
 use raftline_proto::ids::Position;
 use std::collections::BTreeSet;
 use std::io;
@@ -13,13 +14,15 @@ use std::sync::Arc;
 pub struct SyncTicket<D: Disk> {
     pub(crate) disk: D,
     pub(crate) files: Vec<Arc<D::File>>,
+    /// The log's unwritten entries, which must be written before `files` are fsynced.
+    pub(crate) tail: Option<Arc<LogTail<D::File>>>,
     pub(crate) dirs: Vec<PathBuf>,
     /// The open descriptors of `dirs`, so that the fsyncs need no new ones.
     pub(crate) _holds: Vec<DirHold>,
     pub(crate) through: SyncPoint,
     /// A copy of the written bytes, if they are one small append to one file. The shared journal can then make them
     /// durable in place of this fsync.
-    pub(crate) redo: Option<Box<Redo>>,
+    pub(crate) redo: Option<Box<Appends>>,
     pub(crate) evictable: Option<Evictable<D>>,
 }
 
@@ -48,7 +51,12 @@ impl<D: Disk> SyncTicket<D> {
     /// # Errors
     /// Returns the first failure, which names the file. Never retry: stop the process.
     pub fn run(&self) -> io::Result<()> {
-        sync_each(&self.disk, &self.files, &self.dirs)
+        sync_each(&self.disk, &self.unsynced().collect::<Vec<_>>(), &self.dirs)
+    }
+
+    /// Returns each file with the log's tail. Whichever file is fsynced first causes the tail to be written.
+    fn unsynced(&self) -> impl Iterator<Item = UnsyncedFile<D::File>> {
+        self.files.iter().map(|file| UnsyncedFile { file: Arc::clone(file), tail: self.tail.clone() })
     }
 
     /// Returns the files to fsync.
@@ -81,7 +89,7 @@ impl<D: Disk> SyncTicket<D> {
 /// The order within the batch does not matter, because nothing counts as durable until all of it is done.
 pub struct SyncSet<D: Disk> {
     disk: D,
-    files: Vec<Arc<D::File>>,
+    files: Vec<UnsyncedFile<D::File>>,
     dirs: BTreeSet<PathBuf>,
     rewrites: Vec<Arc<Rewrite<D>>>,
     journal: Option<Arc<JournalWrite<D>>>,
@@ -108,7 +116,7 @@ impl<D: Disk> SyncSet<D> {
     /// Adds the fsyncs that one log needs.
     pub fn add(&mut self, ticket: &SyncTicket<D>) {
         // Logs share no files, but groups created in one turn share their parent directory.
-        self.files.extend(ticket.files.iter().map(Arc::clone));
+        self.files.extend(ticket.unsynced());
         self.evictable
             .extend(ticket.evictable.iter().map(|it| Evictable { file: Arc::clone(&it.file), ..*it }));
         for dir in &ticket.dirs {
@@ -121,7 +129,7 @@ impl<D: Disk> SyncSet<D> {
     /// Adds the fsync or rewrite that a state file needs.
     pub fn add_state(&mut self, ticket: &StateTicket<D>) {
         match &ticket.work {
-            StateWork::Sync(file) => self.files.push(Arc::clone(file)),
+            StateWork::Sync(file) => self.files.push(UnsyncedFile { file: Arc::clone(file), tail: None }),
             StateWork::Rewrite(rewrite) => self.rewrites.push(Arc::clone(rewrite)),
         }
     }
@@ -144,14 +152,16 @@ impl<D: Disk> SyncSet<D> {
     }
 
     /// Splits the batch of fsyncs into at most `parts` parts that may run concurrently. The batch is done when all of
-    /// them are. A batch that uses `syncfs` is not split.
+    /// them are. A batch that uses `syncfs` is not split, unless it has direct writes, which are slow one at a time.
     #[must_use]
     pub fn split(self, parts: usize) -> Vec<SyncPart<D>> {
         if self.is_empty() {
             return Vec::new();
         }
         let count = self.len();
-        let parts = if count > SYNC_EACH_MAX && self.disk.can_sync_filesystem() { 1 } else { parts };
+        let has_direct_writes = || self.files.iter().any(UnsyncedFile::is_direct);
+        let is_one_call = count > SYNC_EACH_MAX && self.disk.can_sync_filesystem() && !has_direct_writes();
+        let parts = if is_one_call { 1 } else { parts };
         let mut split: Vec<SyncPart<D>> = (0..parts.clamp(1, count))
             .map(|_| SyncPart {
                 disk: self.disk.clone(),
@@ -189,7 +199,7 @@ impl<D: Disk> SyncSet<D> {
 /// The part of a batch of fsyncs that one thread runs.
 pub struct SyncPart<D: Disk> {
     disk: D,
-    files: Vec<Arc<D::File>>,
+    files: Vec<UnsyncedFile<D::File>>,
     dirs: Vec<PathBuf>,
     rewrites: Vec<Arc<Rewrite<D>>>,
     journal: Option<Arc<JournalWrite<D>>>,
@@ -202,6 +212,10 @@ impl<D: Disk> SyncPart<D> {
     /// # Errors
     /// Returns the first failure, which names the file. Never retry: stop the process.
     pub fn run(&self) -> io::Result<()> {
+        if self.files.iter().any(UnsyncedFile::is_direct) {
+            // The disk can write the other files while this thread waits for its direct writes.
+            self.files.iter().filter(|it| !it.is_direct()).for_each(|it| it.file.start_write_back());
+        }
         self.journal.iter().try_for_each(|write| write.run())?;
         sync_files(&self.disk, &self.files, &self.dirs)?;
         self.evictable.iter().for_each(|unread| unread.file.evict_from_cache(unread.up_to));
@@ -209,21 +223,35 @@ impl<D: Disk> SyncPart<D> {
     }
 }
 
-/// Uses one `syncfs` if there are many files and that is possible, and otherwise fsyncs each.
-pub(crate) fn sync_files<D: Disk>(disk: &D, files: &[Arc<D::File>], dirs: &[PathBuf]) -> io::Result<()> {
-    let at_once = (files.len() + dirs.len() > SYNC_EACH_MAX).then(|| disk.sync_filesystem());
-    at_once.flatten().unwrap_or_else(|| sync_each(disk, files, dirs))
+/// Writes the files' tails and makes the files durable. Uses one `syncfs` if there are many files and that is possible,
+/// and otherwise fsyncs each.
+pub(crate) fn sync_files<D: Disk>(
+    disk: &D,
+    files: &[UnsyncedFile<D::File>],
+    dirs: &[PathBuf],
+) -> io::Result<()> {
+    if files.len() + dirs.len() > SYNC_EACH_MAX && disk.can_sync_filesystem() {
+        files.iter().try_for_each(UnsyncedFile::write_tail)?;
+        if let Some(synced) = disk.sync_filesystem() {
+            return synced;
+        }
+    }
+    sync_each(disk, files, dirs)
 }
 
-/// The number of steps in which a large set of files is fsynced. Within each step, the files are written to disk in
-/// parallel. Fsyncing one file at a time takes more than twice as long, whereas writing all files at once would stall
+/// The minimum number of steps in which a large set of files is fsynced. Within each step, the files are written to disk
+/// in parallel. Fsyncing one file at a time takes more than twice as long, whereas writing all files at once would stall
 /// concurrent fsyncs until the whole set is done.
 const SYNC_STEPS: usize = 16;
 
-fn sync_each<D: Disk>(disk: &D, files: &[Arc<D::File>], dirs: &[PathBuf]) -> io::Result<()> {
-    for some in files.chunks(files.len().div_ceil(SYNC_STEPS).max(1)) {
-        some.iter().skip(1).for_each(|file| file.start_write_back());
-        some.iter().try_for_each(|file| file.sync_data())?;
+/// The most files in one such step, which bounds how long a step can delay a concurrent fsync.
+const STEP_FILES_MAX: usize = 16;
+
+fn sync_each<D: Disk>(disk: &D, files: &[UnsyncedFile<D::File>], dirs: &[PathBuf]) -> io::Result<()> {
+    for some in files.chunks(files.len().div_ceil(SYNC_STEPS).clamp(1, STEP_FILES_MAX)) {
+        some.iter().try_for_each(UnsyncedFile::write_tail)?;
+        some.iter().skip(1).for_each(|unsynced| unsynced.file.start_write_back());
+        some.iter().try_for_each(|unsynced| unsynced.file.sync_data())?;
     }
     for dir in dirs {
         disk.sync_dir(dir)?;

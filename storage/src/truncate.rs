@@ -67,6 +67,7 @@ impl<D: Disk> Log<D> {
         let previous_index = Index(from.0 - 1);
         let term = self.term_at(previous_index).unwrap_or_default();
         let previous = EntryId::new(term, previous_index);
+        self.write_tail()?;
         // Compute the shortened view on a copy. The log changes only once the new segment exists.
         let mut shortened = self.segments[nth].clone();
         let file = self.files.get(shortened.header.sequence)?;

@@ -2,6 +2,7 @@
 
 use crate::index::batch_time_max;
 use crate::roll::exceeds_segment_ms;
+use crate::tail::Chunk;
 use bytes::Bytes;
 use raftline_proto::command::Command;
 use raftline_proto::entry::{EntryHeader, EntryKind, HEADER_BYTES};
@@ -54,6 +55,11 @@ impl BufferedEntry {
         let [first, second] = &self.parts;
         let first = if self.encoded_header.is_some() { &first[..] } else { &first[HEADER_BYTES..] };
         [first, second]
+    }
+
+    /// Returns the entry's encoding in three consecutive parts, of which two may be empty.
+    fn encoded(&self) -> [&[u8]; 3] {
+        [self.encoded_header.as_ref().map_or(&[][..], |head| &head[..]), &self.parts[0], &self.parts[1]]
     }
 
     /// Returns a copy of a membership entry's payload, so that it does not keep a larger buffer alive.
@@ -148,16 +154,32 @@ impl WriteBuffer {
 
     /// Returns the bytes of the first buffered entries, as selected in `run`, for a vectored write.
     pub(crate) fn slices(&self, run: &Run) -> Vec<IoSlice<'_>> {
-        let mut slices = Vec::with_capacity(run.count * 3);
-        for entry in self.entries.iter().take(run.count) {
-            let head = entry.encoded_header.as_ref().map_or(&[][..], |head| &head[..]);
-            for part in [head, &entry.parts[0], &entry.parts[1]] {
-                if !part.is_empty() {
-                    slices.push(IoSlice::new(part));
-                }
-            }
-        }
-        slices
+        self.parts(run).filter(|part| !part.is_empty()).map(IoSlice::new).collect()
+    }
+
+    /// Copies the entries of `run` into one buffer of exactly their size.
+    pub(crate) fn copy(&self, run: &Run) -> Bytes {
+        let mut bytes = Vec::with_capacity(usize::try_from(run.bytes).unwrap_or_default());
+        self.parts(run).for_each(|part| bytes.extend_from_slice(part));
+        bytes.into()
+    }
+
+    /// Returns each entry of `run` with its file offset, given that the run starts at `at`. Entries from another replica
+    /// are not copied.
+    pub(crate) fn chunks(&self, run: &Run, mut at: u64) -> impl Iterator<Item = Chunk> {
+        self.entries.iter().take(run.count).map(move |entry| {
+            let bytes = match entry.encoded_header {
+                None => entry.parts[0].clone(),
+                Some(_) => entry.encoded().concat().into(),
+            };
+            let chunk = Chunk { at, bytes };
+            at = chunk.end();
+            chunk
+        })
+    }
+
+    fn parts(&self, run: &Run) -> impl Iterator<Item = &[u8]> + use<'_> {
+        self.entries.iter().take(run.count).flat_map(BufferedEntry::encoded)
     }
 
     pub(crate) fn take(&mut self, run: &Run) -> impl Iterator<Item = BufferedEntry> + '_ {
@@ -175,8 +197,17 @@ impl WriteBuffer {
         }
     }
 
-    /// Removes all entries and frees the buffer's memory, because most logs are idle.
+    /// Removes all entries. Keeps the memory for a few, so that a busy log does not allocate for each append.
     pub(crate) fn clear(&mut self) {
-        self.entries = VecDeque::new();
+        self.entries.clear();
+        self.entries.shrink_to(ENTRIES_KEPT);
+    }
+
+    /// Frees the unused memory of an idle log.
+    pub(crate) fn shrink(&mut self) {
+        self.entries.shrink_to_fit();
     }
 }
+
+/// The number of entries for which an empty buffer keeps memory.
+const ENTRIES_KEPT: usize = 4;

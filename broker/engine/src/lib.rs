@@ -29,7 +29,7 @@ use raftline_shard::config::ShardConfig;
 use raftline_shard::heartbeat::HeartbeatMonitor;
 use raftline_shard::types::Condition;
 use raftline_shard::types::{DiskSpace, Event, LivenessChange};
-use raftline_storage::{RealDisk, StateError, logs_dir};
+use raftline_storage::{RealDisk, StateError, TailBudget, TailLimits, logs_dir, take_uncached_bytes};
 use tokio::sync::mpsc;
 
 use crate::background::disk_probe::DiskProbe;
@@ -38,6 +38,7 @@ use crate::background::preallocator::{Preallocator, PreallocatorEvent};
 use crate::background::scrubber::{ScrubEvent, Scrubber};
 use crate::background::sync_pool::SyncPool;
 use crate::background::thread_pool::{Queued, ThreadPool};
+use crate::threads::cold_reads::ColdRead;
 use crate::threads::completion::Completion;
 use crate::threads::handle::Shards;
 use crate::threads::heartbeat::{HeartbeatEvent, HeartbeatSender, HeartbeatThread, ShardActivity};
@@ -159,7 +160,10 @@ impl Engine {
         let readers = {
             let shards = shards.clone();
             let read = move |(shard, job): (usize, ReadJob<RealDisk>)| {
-                shards.notify(shard, Completion::Read(Box::new(job.run())));
+                let (began, done, ended) = (clock.monotonic(), job.run(), clock.monotonic());
+                let cold = Some(take_uncached_bytes()).filter(|bytes| *bytes > 0);
+                let cold = cold.map(|bytes| ColdRead { bytes, began, ended });
+                shards.notify(shard, Completion::Read(Box::new(done), cold));
                 raftline_common::allocator::trim_thread_arena();
             };
             Arc::new(ThreadPool::start("read", limits::READ_THREADS, read)?)
@@ -259,12 +263,18 @@ impl Engine {
         let mut threads = Vec::with_capacity(configs.len());
         // The budget is one file per possible replica. Logs with many readers borrow the unused share.
         let files_open = usize::try_from(capacity.replicas).unwrap_or(usize::MAX) / configs.len().max(1);
+        let tails = TailLimits {
+            budget: TailBudget::new(limits::TAIL_BYTES_MAX),
+            log_bytes_max: limits::LOG_TAIL_BYTES_MAX,
+            direct_bytes_min: limits::DIRECT_BYTES_MIN,
+        };
         let (mut generations, mut found) = (Vec::with_capacity(configs.len()), 0);
         for (number, (config, inbox)) in configs.into_iter().zip(receivers).enumerate() {
             let named = Arc::clone(&view);
             let executor = Executor::new(disk.clone(), &data_dir, config.shard, config.incarnation)?
                 .with_names(Arc::new(move |group| named.name_of(group)))
-                .with_files_max(files_open);
+                .with_files_max(files_open)
+                .with_tails(tails.clone());
             generations.push(executor.state_generation());
             found += executor.recorded();
             recorded.raise(executor.recorded());

@@ -137,6 +137,24 @@ pub const LIGHT_BYTES_MAX: u64 = 64 << 10;
 /// producer for this long after its last produce request.
 pub const FLOW_MEMORY: Duration = Duration::from_secs(1);
 
+/// The memory for entries that are not yet written to their segments, over all logs of the broker.
+pub const TAIL_BYTES_MAX: u64 = 64 << 20;
+
+/// The size up to which one log collects small appends in memory.
+pub const LOG_TAIL_BYTES_MAX: u64 = 256 << 10;
+
+/// The size from which a follower writes with direct I/O. Smaller appends go to the journal.
+pub const DIRECT_BYTES_MIN: u64 = 128 << 10;
+
+/// The pause of consumers that read from disk while producers write, as a multiple of the time that their reads took.
+pub const COLD_READ_PAUSE_FACTOR: u32 = 3;
+
+/// The longest that the response to a read from disk is delayed.
+pub const COLD_READ_PAUSE_MAX: Duration = Duration::from_millis(250);
+
+/// The most bytes that consumers may read from disk in a burst without a pause.
+pub const COLD_READ_ALLOWANCE_MAX: u64 = 16 << 20;
+
 /// The number of threads for large or uncached log reads.
 pub const READ_THREADS: usize = 4;
 

@@ -1,5 +1,6 @@
 //! The shard and heartbeat threads, and how requests reach them and responses return.
 
+pub mod cold_reads;
 pub mod completion;
 pub mod controller;
 pub mod handle;

@@ -43,6 +43,17 @@ impl<D: Disk> ReadJob<D> {
     }
 }
 
+impl ReadDone {
+    /// Returns the fetch that the read serves, or `None` if it serves no consumer.
+    #[must_use]
+    pub const fn fetch(&self) -> Option<RequestId> {
+        match self.0 {
+            DoneKind::Fetch(request, _) => Some(request),
+            DoneKind::Deferred(..) => None,
+        }
+    }
+}
+
 /// The fetches that could not be answered immediately, because they need a reader thread. The APIs limit their number.
 #[derive(Default)]
 pub(crate) struct PendingFetches {

@@ -103,9 +103,7 @@ impl<D: Disk> OpenLogs<D> {
 
     /// Closes all log files except those that await an fsync, to free descriptors for urgent work.
     pub(crate) fn close_files(&mut self) {
-        for open in self.groups.values_mut() {
-            open.log.close_idle();
-        }
+        self.groups.for_each_mut(|open| open.log.close_idle());
     }
 
     pub(crate) fn take_became_idle(&mut self) -> bool {

@@ -24,7 +24,13 @@ pub fn open_journal<D: Disk>(
     owner: Incarnation,
 ) -> Result<(SharedJournal<D>, Replayed), StateError> {
     let dir = data_dir.join(format!("shard-{shard}"));
-    let limits = LapLimits { bytes: limits::LAP_BYTES, age: limits::LAP_AGE, files: usize::MAX };
+    let limits = LapLimits {
+        bytes: limits::LAP_BYTES,
+        large_bytes: limits::LARGE_LAP_BYTES,
+        large_from_files: limits::LARGE_LAP_FROM_FILES,
+        age: limits::LAP_AGE,
+        files: usize::MAX,
+    };
     let (opened, file) =
         (SharedJournal::open(disk.clone(), data_dir, &dir, owner, limits), journal::path(&dir));
     let (opened, replayed) = opened.map_err(|source| StateError::Io { file: file.clone(), source })?;
@@ -41,10 +47,11 @@ pub fn open_journal<D: Disk>(
 
 impl<D: Disk> Executor<D> {
     /// Sets the size and the age at which the write-ahead journal's records are checkpointed (fsynced in their
-    /// segments). Short simulations use this, because they write too little to reach the defaults.
+    /// segments). Short simulations use this, because they write too little to reach the defaults. The size doubles once four logs use the journal.
     #[must_use]
     pub fn with_laps_of(mut self, bytes: u64, age: Duration) -> Self {
-        self.journal.limits = LapLimits { bytes, age, ..self.journal.limits };
+        self.journal.limits =
+            LapLimits { bytes, large_bytes: 2 * bytes, large_from_files: 4, age, ..self.journal.limits };
         self
     }
 

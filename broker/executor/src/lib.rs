@@ -36,6 +36,7 @@ mod fetches;
 mod file_ops;
 mod idle_logs;
 mod journal;
+mod lazy_writes;
 mod limits;
 mod log_recovery;
 pub mod machine_log;
@@ -203,6 +204,9 @@ impl<D: Disk> Executor<D> {
         outside: &mut impl Environment<D>,
         answers: &mut Vec<Event<Payload>>,
     ) {
+        if let Some(error) = self.logs.lost_write.take() {
+            self.rounds.fail(&error, outside);
+        }
         if self.rounds.has_failed() {
             return;
         }
@@ -487,7 +491,7 @@ impl<D: Disk> Executor<D> {
             self.set_damaged(group);
             outside.group_damaged(group);
         }
-        self.logs.groups.remove(&group);
+        self.logs.close(group);
         self.logs.dirty.remove(&group);
         outside.group_failed(group, &reason);
         answers.push(Event::Failed { group, cause, reason });

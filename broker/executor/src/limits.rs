@@ -14,6 +14,13 @@ pub const REPLAY_BYTES_MAX: u64 = 8 << 20;
 /// startup replays at most twice this size.
 pub const LAP_BYTES: u64 = 16 << 20;
 
+/// The size of each region once [`LARGE_LAP_FROM_FILES`] logs use the journal. With 1,024 logs, a checkpoint then writes
+/// 64 KiB for each fsync.
+pub const LARGE_LAP_BYTES: u64 = 64 << 20;
+
+/// The number of busy logs in one shard from which its journal is enlarged.
+pub const LARGE_LAP_FROM_FILES: usize = 256;
+
 /// The longest delay before a shard saves how far each log is fsynced and committed. It saves these values in its file
 /// of Raft terms and votes.
 pub const LAZY_FLUSH_INTERVAL: Duration = Duration::from_secs(1);

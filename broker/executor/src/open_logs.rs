@@ -3,26 +3,28 @@
 //! Appends are buffered and written together. Failed appends are reported at the end of each iteration of the event
 //! loop, once per group, with the log's end at that time.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
 use raftline_proto::batch;
 use raftline_proto::command::TrimReason;
 use raftline_proto::entry::{EntryHeader, EntryInfo, EntryKind};
+use raftline_proto::group_map::GroupMap;
 use raftline_proto::ids::{GroupId, Index};
 use raftline_proto::time::Timestamp;
 use raftline_shard::types::{CompactionFacts, Event, ExpiredPrefix, FailureCause, FetchError, Trim};
 use raftline_storage::{AppendError, Disk, Log, SyncTicket, is_out_of_descriptors};
 
 use super::idle_logs::IdleTracker;
+use super::lazy_writes::LazyWritePolicy;
 use super::shortages::Shortages;
 use super::{Environment, Executor};
 use crate::payload::Payload;
 
 /// The open logs of a shard, and the state of their writes.
 pub(crate) struct OpenLogs<D: Disk> {
-    pub(crate) groups: BTreeMap<GroupId, Box<OpenLog<D>>>,
+    pub(crate) groups: GroupMap<Box<OpenLog<D>>>,
     /// Groups with buffered entries, each listed once.
     unwritten: Vec<GroupId>,
     /// Groups with a failed append in this iteration of the event loop, each listed once.
@@ -33,6 +35,9 @@ pub(crate) struct OpenLogs<D: Disk> {
     /// truncation starts.
     pub(crate) needing_segment: BTreeSet<GroupId>,
     pub(crate) idle: IdleTracker,
+    pub(crate) lazy_writes: LazyWritePolicy,
+    /// The error of writing a closing log's tail, after which the process must stop.
+    pub(crate) lost_write: Option<io::Error>,
     pub(crate) bytes_appended: u64,
     pub(crate) names: Names,
 }
@@ -64,12 +69,14 @@ pub type Names = Arc<dyn Fn(GroupId) -> String + Send + Sync>;
 impl<D: Disk> OpenLogs<D> {
     pub(crate) fn new() -> Self {
         Self {
-            groups: BTreeMap::new(),
+            groups: GroupMap::default(),
             unwritten: Vec::new(),
             refused: Vec::new(),
             dirty: BTreeSet::new(),
             needing_segment: BTreeSet::new(),
             idle: IdleTracker::new(usize::MAX),
+            lazy_writes: LazyWritePolicy::default(),
+            lost_write: None,
             bytes_appended: 0,
             names: Arc::new(|group| format!("group {group}")),
         }
@@ -91,7 +98,12 @@ impl<D: Disk> OpenLogs<D> {
 
     /// Closes the log, if it is open. Returns the number of its disk space preallocations that are still running.
     pub(crate) fn close(&mut self, group: GroupId) -> usize {
-        self.groups.remove(&group).map_or(0, |open| open.allocations)
+        let Some(open) = self.groups.remove(&group) else { return 0 };
+        // A repair or a reopening reads the files. Writing the tail after either could overwrite other entries.
+        if let Err(error) = open.log.write_tail() {
+            self.lost_write = Some(error);
+        }
+        open.allocations
     }
 
     /// Returns the name of the group in log lines.
@@ -107,7 +119,7 @@ impl<D: Disk> OpenLogs<D> {
     /// Collects the fsyncs that each log with unsynced writes needs, and starts any disk space preallocation that those
     /// logs request.
     pub(crate) fn begin_sync(&mut self, outside: &mut impl Environment<D>) -> Vec<(GroupId, SyncTicket<D>)> {
-        let mut logs = Vec::new();
+        let mut logs = Vec::with_capacity(self.dirty.len());
         for group in std::mem::take(&mut self.dirty) {
             let Some(open) = self.groups.get_mut(&group) else { continue };
             if let Some(ticket) = open.log.begin_sync() {
@@ -198,9 +210,9 @@ impl<D: Disk> OpenLogs<D> {
 
     /// Writes the buffered entries of all groups.
     pub(crate) fn write_all(&mut self, shortages: &mut Shortages<D>) {
-        for group in std::mem::take(&mut self.unwritten) {
-            self.write(group, shortages);
-        }
+        let mut unwritten = std::mem::take(&mut self.unwritten);
+        unwritten.drain(..).for_each(|group| self.write(group, shortages));
+        self.unwritten = unwritten;
     }
 
     /// Writes one group's buffered entries with a single write.
@@ -209,7 +221,11 @@ impl<D: Disk> OpenLogs<D> {
         open.unwritten = false;
         // Even a failed write may have written its first entries.
         self.dirty.insert(group);
-        match open.log.write() {
+        let written = match self.lazy_writes.limits_for(group) {
+            Some(limits) => open.log.write_lazily(limits),
+            None => open.log.write(),
+        };
+        match written {
             Ok(()) => {
                 if std::mem::take(&mut open.full) {
                     tracing::info!(partition = (self.names)(group), last = %open.log.last(),

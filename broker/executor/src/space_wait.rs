@@ -172,7 +172,8 @@ impl<D: Disk> Executor<D> {
         outside: &mut impl Environment<D>,
     ) -> Vec<Event<Payload>> {
         self.space_wait.let_in.clear();
-        let mut admitted = Vec::new();
+        let events = events.into_iter();
+        let mut admitted = Vec::with_capacity(events.size_hint().0);
         let groups: Vec<GroupId> = self.space_wait.queues.keys().copied().collect();
         for group in groups {
             self.space_wait.admit_some(now, group, &mut self.logs, outside, &mut admitted);
@@ -193,6 +194,7 @@ impl<D: Disk> Executor<D> {
             }
         }
         self.pending_fetches.note_completed(&admitted);
+        self.logs.lazy_writes.begin_turn(outside.may_write_lazily(), &admitted);
         admitted
     }
 }

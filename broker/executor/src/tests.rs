@@ -20,6 +20,7 @@ mod deletion;
 mod descriptors;
 mod fetches;
 mod journal;
+mod lazy_writes;
 mod reads;
 mod resharding;
 mod space_wait;

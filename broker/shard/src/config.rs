@@ -103,6 +103,8 @@ pub struct Timings {
     pub election_max: Duration,
     /// A leader probes a follower again after this long without progress.
     pub resend: Duration,
+    /// The number of produced batches per second from which a shard delays announcing commits to followers.
+    pub busy_batches_per_second: u32,
     /// The interval between retention checks.
     pub retention_interval: Duration,
     /// The interval at which commit indexes are saved to disk, so that a restart knows which entries were committed.
@@ -132,6 +134,7 @@ impl Default for Timings {
             election_min: Duration::from_millis(300),
             election_max: Duration::from_millis(900),
             resend: Duration::from_millis(200),
+            busy_batches_per_second: 500,
             retention_interval: Duration::from_secs(30),
             commit_hint_interval: Duration::from_secs(1),
             drain_limit: Duration::from_secs(3),

@@ -5,6 +5,7 @@
 //! broken invariant, while the broker keeps running). Messages to a group that is not open are dropped, and its peers
 //! resend them.
 
+pub(crate) mod commit_notices;
 pub(crate) mod context;
 mod copy_check;
 pub(crate) mod outputs;
@@ -29,6 +30,7 @@ use alloc::borrow::ToOwned;
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
+use commit_notices::CommitNotices;
 use copy_check::PendingCopyCheck;
 use core::time::Duration;
 use raftline_proto::entry::{EntryBody, EntryInfo};
@@ -59,6 +61,9 @@ pub(crate) struct Group {
     pub armed: Option<Monotonic>,
     /// The commit index last saved to disk, so that a restart knows which entries were committed.
     pub saved_commit: Index,
+    /// Whether the shard's timer for saving commit indexes includes this group.
+    pub is_commit_save_due: bool,
+    commit_notices: CommitNotices,
     /// An error from proposing an entry that does not continue the log. The replica is taken offline with this error as
     /// soon as the proposing code returns.
     failure: Option<Box<ShardAlarm>>,
@@ -189,6 +194,8 @@ impl Group {
             leading: None,
             armed: None,
             saved_commit: Index::ZERO,
+            is_commit_save_due: false,
+            commit_notices: CommitNotices::default(),
             failure: None,
             shipments: Vec::new(),
         }
@@ -487,6 +494,7 @@ impl Group {
                 .deadline()
                 .into_iter()
                 .chain(self.reopened)
+                .chain(self.commit_notices.held_until)
                 .chain(self.shipments.iter().filter_map(Shipment::deadline))
                 .chain(self.barriers.first().map(|first| first.deadline))
                 .min(),

@@ -71,7 +71,7 @@ pub const PREFERRED_CHECKS_PER_WAIT: u32 = 10;
 
 /// The highest feature level that this version supports. docs/upgrades.md lists the data formats that each level
 /// adds. A format is not written to disk or sent to a peer before the cluster reaches its level.
-pub const FEATURE_LEVEL_MAX: u32 = 12;
+pub const FEATURE_LEVEL_MAX: u32 = 13;
 
 /// The feature level that adds snapshots to the metadata log, and trims the log below them.
 pub const SNAPSHOT_LEVEL: u32 = 3;
@@ -109,6 +109,16 @@ pub const TABLES_LEVEL: u32 = 11;
 /// The feature level that adds transactions: markers, their state in producer snapshots, `__transaction_state`, and
 /// pending offsets in `__consumer_offsets`.
 pub const TRANSACTIONS_LEVEL: u32 = 12;
+
+/// The feature level from which segments are written lazily, so that even a killed process needs its journal, and from
+/// which busy leaders delay announcing commits.
+pub const LAZY_WRITES_LEVEL: u32 = 13;
+
+/// How often a follower that serves consumers reminds its leader to announce commits without delay.
+pub const READERS_ANNOUNCE_INTERVAL: Duration = Duration::from_secs(2);
+
+/// How long a leader announces commits without delay after a follower has reported consumers.
+pub const READERS_REMEMBERED: Duration = Duration::from_secs(60);
 
 /// The maximum total number of credentials, ACLs and quotas in a cluster.
 pub const ACCESS_RECORDS_MAX: usize = 100_000;

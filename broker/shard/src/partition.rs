@@ -233,6 +233,13 @@ impl Partition {
         self.first_deadline().into_iter().chain(compaction).min()
     }
 
+    /// Frees the buffers that were kept for the next batch.
+    pub fn free_unused(&mut self) {
+        self.producers.free_unused();
+        [&mut self.quorum, &mut self.memory, &mut self.leader].into_iter().for_each(Parking::free_unused);
+        self.deletions.free_unused();
+    }
+
     /// Returns the number of waiting produces and record deletions.
     pub fn parked_writes(&self) -> usize {
         self.parked_produces() + self.deletions.len()

@@ -110,6 +110,7 @@ impl Replica {
     ) {
         match message {
             SideMessage::ReadIndex { ticket } => self.group.on_read_index(from, ticket, turn),
+            SideMessage::HasReaders => self.group.on_follower_reads(turn.now.monotonic),
             SideMessage::ReadIndexReply { ticket, commit } => {
                 self.group.on_read_index_reply(ticket, commit);
                 self.group.on_majority_confirmed(ticket, turn);
@@ -272,6 +273,7 @@ impl Replica {
         self.step(Input::Tick, turn);
         self.group.announce_step_down(turn);
         self.group.tick_repair(turn);
+        self.group.tick_commit_notices(turn.now.monotonic);
         self.with_kind(turn, GroupKind::tick);
     }
 

@@ -13,6 +13,7 @@ mod timers;
 
 use crate::config::ShardConfig;
 use crate::controller::Controller;
+use crate::group::commit_notices::ProduceRate;
 use crate::group::context::Context;
 use crate::group::{Group, Turn};
 use crate::image::MetadataImage;
@@ -32,6 +33,7 @@ use alloc::vec::Vec;
 use drain::Drain;
 use preferred_leaders::PreferredTransfers;
 use raftline_proto::entry::ProducerBatch;
+use raftline_proto::group_map::GroupMap;
 use raftline_proto::ids::{GroupId, Index, NodeId, Term};
 use raftline_proto::time::{Monotonic, Now};
 use raftline_raft::types::Output;
@@ -41,12 +43,13 @@ use timers::Timers;
 #[derive(Debug)]
 pub struct Shard {
     pub(crate) config: ShardConfig,
-    pub(crate) groups: BTreeMap<GroupId, Box<Replica>>,
+    pub(crate) groups: GroupMap<Box<Replica>>,
     /// The Raft groups that have handled an event since the last [`Shard::end_turn`].
     pub(crate) dirty: BTreeSet<GroupId>,
     pub(crate) timers: Timers,
     pub(crate) peers: Peers,
     pacer: Pacer,
+    produce_rate: ProduceRate,
     /// The Raft groups whose files were found at startup, and that the metadata has not yet shown to be in use or
     /// deleted.
     pub(crate) found: BTreeSet<GroupId>,
@@ -86,10 +89,11 @@ impl Shard {
     pub fn new(config: ShardConfig) -> Self {
         Self {
             timers: Timers::default(),
-            groups: BTreeMap::new(),
+            groups: GroupMap::default(),
             dirty: BTreeSet::new(),
             peers: Peers::new(config.node),
             pacer: Pacer::default(),
+            produce_rate: ProduceRate::default(),
             found: BTreeSet::new(),
             ignored_image: None,
             followed: config.joined.map_or(Index::ZERO, |joined| joined.applied),
@@ -264,11 +268,15 @@ impl Shard {
         let Some(replica) = self.groups.get_mut(&id) else { return };
         let deadline = replica.deadline();
         let Replica { group, kind } = &mut **replica;
-        if group.armed != deadline {
+        // A busy group's deadline moves with every entry. One early tick costs less than moving its timer each time.
+        let is_early =
+            group.is_commit_save_due && group.armed.zip(deadline).is_some_and(|(set, due)| set <= due);
+        if group.armed != deadline && !is_early {
             self.timers.rearm(id, group.armed, deadline);
             group.armed = deadline;
         }
-        if group.commit_hint() > group.saved_commit {
+        if !group.is_commit_save_due && group.commit_hint() > group.saved_commit {
+            group.is_commit_save_due = true;
             self.timers.schedule_commit_hint(id, now.monotonic + self.config.timings.commit_hint_interval);
         }
         if let Some(due) = kind.cleanup_due(group) {
@@ -282,7 +290,7 @@ impl Shard {
         self.peers.watch_clock(now, &self.config.timings);
         let goes_on = look == CleanupScope::Due && !self.retaining.is_empty();
         if !goes_on {
-            for (id, replica) in &self.groups {
+            for (id, replica) in self.groups.iter() {
                 match replica.kind.cleanup_due(&replica.group) {
                     Some(at) if at <= now.monotonic || look == CleanupScope::All => {
                         self.retaining.insert(*id);
@@ -340,6 +348,14 @@ impl Shard {
 
     fn note_commits<P>(&mut self, effects: &mut Vec<Effect<P>>) {
         let ids = self.timers.take_commit_hints();
+        for id in &ids {
+            if let Some(Replica { group, kind }) = self.groups.get_mut(id).map(|replica| &mut **replica) {
+                group.is_commit_save_due = false;
+                // Most groups stay idle now. A busy one allocates its buffers again, once per interval.
+                group.tail.free_unused();
+                kind.partition_mut().into_iter().for_each(Partition::free_unused);
+            }
+        }
         self.note(ids, effects);
     }
 

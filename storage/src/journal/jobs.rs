@@ -1,13 +1,18 @@
 //! The journal's work for other threads: writing records, checkpointing, and creating the file.
 
-use super::layout::{LapHeader, Redo};
+use super::appends::Appends;
+use super::layout::LapHeader;
 use super::path;
+use super::replay::FILES_PER_THREAD_MIN;
 use crate::disk::{Disk, DiskFile};
 use crate::sync::sync_files;
+use crate::tail::UnsyncedFile;
 use std::io::{self, IoSlice};
+use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
 
 /// One write and fsync of the shared journal, which makes the small appends of several logs durable.
 pub struct JournalWrite<D: Disk> {
@@ -16,9 +21,9 @@ pub struct JournalWrite<D: Disk> {
     /// The offset of this write within a region of the journal file. The file has two regions, which are filled
     /// alternately.
     at: u64,
-    records: Vec<Redo>,
+    records: Vec<Appends>,
     /// The segment file of each record.
-    segments: Vec<Arc<D::File>>,
+    segments: Vec<UnsyncedFile<D::File>>,
     is_refused: Arc<AtomicBool>,
 }
 
@@ -32,13 +37,13 @@ impl<D: Disk> JournalWrite<D> {
         Self { file, lap, at, records: Vec::new(), segments: Vec::new(), is_refused }
     }
 
-    pub(super) fn push(&mut self, redo: Redo, segment: Arc<D::File>) {
+    pub(super) fn push(&mut self, redo: Appends, segment: UnsyncedFile<D::File>) {
         self.records.push(redo);
         self.segments.push(segment);
     }
 
     pub(super) fn bytes(&self) -> u64 {
-        self.records.iter().map(Redo::record_bytes).sum()
+        self.records.iter().map(Appends::record_bytes).sum()
     }
 
     /// Returns the number of logs that this write makes durable.
@@ -59,18 +64,23 @@ impl<D: Disk> JournalWrite<D> {
             Ok(()) => self.file.sync_data().inspect(|()| self.write_behind()),
             Err(_) => {
                 self.is_refused.store(true, Ordering::Relaxed);
-                self.segments.iter().try_for_each(|segment| segment.sync_data())
+                self.segments.iter().try_for_each(|it| it.write_tail().and_then(|()| it.file.sync_data()))
             }
         }
     }
 
-    /// Asks the kernel to start writing some segment files whose appends are durable only in the journal, without
-    /// waiting. Otherwise all their data would be written at once when they are fsynced to free journal space, which
+    /// Writes the tails of some segment files whose appends are durable only in the journal, and asks the kernel to
+    /// start writing them to disk. Otherwise all their data would be written at once when they are fsynced to free journal space, which
     /// would delay concurrent fsyncs.
     fn write_behind(&self) {
-        let is_due = |redo: &Redo| redo.at / WRITE_BEHIND_BYTES != redo.end() / WRITE_BEHIND_BYTES;
+        let is_due = |redo: &Appends| redo.at / WRITE_BEHIND_BYTES != redo.end / WRITE_BEHIND_BYTES;
         let due = self.records.iter().zip(&self.segments).filter(|(redo, _)| is_due(redo));
-        due.take(WRITE_BEHIND_FILES_MAX).for_each(|(_, segment)| segment.start_write_back());
+        for (_, UnsyncedFile { file, tail }) in due.take(WRITE_BEHIND_FILES_MAX) {
+            // After a failure, the checkpoint writes the tail again and reports the error.
+            if tail.as_ref().is_none_or(|tail| tail.write().is_ok()) {
+                file.start_write_back();
+            }
+        }
     }
 }
 
@@ -90,7 +100,7 @@ pub struct JournalJob<D: Disk> {
 
 pub(super) enum JournalTask<D: Disk> {
     Create { dir: PathBuf, headers: [LapHeader; 2] },
-    Checkpoint { file: Arc<D::File>, segments: Vec<Arc<D::File>>, next: LapHeader },
+    Checkpoint { file: Arc<D::File>, segments: Vec<UnsyncedFile<D::File>>, next: LapHeader, is_urgent: bool },
 }
 
 /// The result of a [`JournalJob`].
@@ -110,22 +120,37 @@ impl<D: Disk> JournalJob<D> {
     pub fn run(self) -> JournalJobDone<D> {
         JournalJobDone(match self.task {
             JournalTask::Create { dir, headers } => create_journal(&self.disk, &dir, headers),
-            JournalTask::Checkpoint { file, segments, next } => {
-                checkpoint(&self.disk, &file, &segments, next)
+            JournalTask::Checkpoint { file, segments, next, is_urgent } => {
+                let threads = if is_urgent { CHECKPOINT_THREADS_MAX } else { 1 };
+                sync_segments(&self.disk, &segments, threads).and_then(|()| renew(&*file, next))
             }
         })
     }
 }
 
-/// Frees one of the journal file's two regions: fsyncs the segment files that the region covers, and then gives it a
-/// new header. The fsyncs must come first, because the new header invalidates the region's records.
-fn checkpoint<D: Disk>(
-    disk: &D,
-    file: &D::File,
-    segments: &[Arc<D::File>],
-    next: LapHeader,
-) -> io::Result<JobOutcome<D>> {
-    sync_files(disk, segments, &[])?;
+/// Writes and fsyncs a checkpoint's segment files, on up to `threads` threads.
+fn sync_segments<D: Disk>(disk: &D, segments: &[UnsyncedFile<D::File>], threads: usize) -> io::Result<()> {
+    let threads = if disk.can_sync_filesystem() { 1 } else { threads };
+    let mut shares = segments.chunks(segments.len().div_ceil(threads).max(FILES_PER_THREAD_MIN));
+    let own = shares.next().unwrap_or_default();
+    thread::scope(|scope| {
+        let start = |share| {
+            let work = move || sync_files(disk, share, &[]);
+            thread::Builder::new().name("checkpoint".into()).spawn_scoped(scope, work).map_err(|_| work)
+        };
+        let others: Vec<_> = shares.map(start).collect();
+        others.into_iter().fold(sync_files(disk, own, &[]), |result, other| {
+            result.and(match other {
+                Ok(thread) => thread.join().unwrap_or_else(|panic| resume_unwind(panic)),
+                Err(unstarted) => unstarted(),
+            })
+        })
+    })
+}
+
+/// Frees one of the journal file's two regions by giving it the header `next`. The segment files that the region covers
+/// must be durable, because the new header invalidates the region's records.
+fn renew<D: Disk>(file: &D::File, next: LapHeader) -> io::Result<JobOutcome<D>> {
     if next.write(file).is_err() {
         return Ok(JobOutcome::NotRenewed { half: next.half });
     }
@@ -175,3 +200,7 @@ const FREE_SPACE_DIVISOR: u64 = 16;
 /// The number of zeros written at a time when the journal is created, which bounds how long the logs' fsyncs are
 /// delayed.
 const FILL_BYTES: usize = 1 << 20;
+
+/// The number of threads for a checkpoint that must keep up with a journal that fills quickly. Other checkpoints use one
+/// thread, which delays commits less.
+const CHECKPOINT_THREADS_MAX: usize = 4;

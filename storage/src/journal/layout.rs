@@ -1,9 +1,11 @@
 //! Encodes and reads the journal file, as specified in `FORMAT.md`.
 
+use super::appends::Appends;
 use crate::disk::{Disk, DiskFile, is_bad_sector};
 use crate::recover::{Reader, scan_entries};
 use crate::segment::{HEAD_BYTES_MAX, POSITION_MAX, SegmentHeader, crc32, file_name, u32_at, u64_at};
 use raftline_proto::ids::{GroupId, Incarnation, Position};
+use std::borrow::Borrow;
 use std::hash::{BuildHasher, RandomState};
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
@@ -135,26 +137,6 @@ impl Redo {
                 == (self.group, self.sequence, self.base_position)
     }
 
-    /// Returns the record's size in the journal, including padding.
-    pub(super) fn record_bytes(&self) -> u64 {
-        (RECORD_HEAD_BYTES + self.bytes.len()).next_multiple_of(ALIGN) as u64
-    }
-
-    /// Appends the encoded record. `synced` is the offset below which the record's region of the journal file is
-    /// already durable.
-    pub(super) fn encode(&self, lap: u64, synced: u64, into: &mut Vec<u8>) {
-        let start = into.len();
-        into.extend_from_slice(&[0; 4]);
-        into.extend_from_slice(&u32::try_from(self.bytes.len()).unwrap_or(u32::MAX).to_le_bytes());
-        for field in [lap, synced, self.group.0, self.sequence, self.base_position.0, self.at] {
-            into.extend_from_slice(&field.to_le_bytes());
-        }
-        into.extend_from_slice(&self.bytes);
-        let crc = crc32(&into[start + 4..]);
-        into[start..start + 4].copy_from_slice(&crc.to_le_bytes());
-        into.resize(into.len().next_multiple_of(ALIGN), 0);
-    }
-
     /// Decodes a journal record, and the offset below which its region was durable when it was written. Returns `None`
     /// if the record is corrupt.
     fn decode(record: &[u8]) -> Option<(Self, u64)> {
@@ -170,6 +152,33 @@ impl Redo {
             (redo, u64_at(record, 16))
         })
     }
+}
+
+impl Appends {
+    /// Returns the record's size in the journal, including padding.
+    pub(super) const fn record_bytes(&self) -> u64 {
+        padded_record_bytes(self.end - self.at)
+    }
+
+    /// Appends the encoded record. `synced` is the offset below which the record's region of the journal file is
+    /// already durable.
+    pub(super) fn encode(&self, lap: u64, synced: u64, into: &mut Vec<u8>) {
+        let start = into.len();
+        into.extend_from_slice(&[0; 4]);
+        into.extend_from_slice(&u32::try_from(self.end - self.at).unwrap_or(u32::MAX).to_le_bytes());
+        for field in [lap, synced, self.group.0, self.sequence, self.base_position.0, self.at] {
+            into.extend_from_slice(&field.to_le_bytes());
+        }
+        self.parts().for_each(|part| into.extend_from_slice(part));
+        let crc = crc32(&into[start + 4..]);
+        into[start..start + 4].copy_from_slice(&crc.to_le_bytes());
+        into.resize(into.len().next_multiple_of(ALIGN), 0);
+    }
+}
+
+/// Returns the size in the journal of a record with `entry_bytes` of entries.
+const fn padded_record_bytes(entry_bytes: u64) -> u64 {
+    (RECORD_HEAD_BYTES as u64 + entry_bytes).next_multiple_of(ALIGN as u64)
 }
 
 /// The headers and records read from a journal file.
@@ -207,7 +216,7 @@ impl JournalContent {
     /// because later records may belong to other logs. Returns true if the region is readable and any missing records
     /// are from the last write, which may simply have been incomplete.
     fn read_lap(&mut self, file: &impl DiskFile, header: LapHeader) -> io::Result<bool> {
-        let mut half = HalfReader { file, header, bytes: Vec::new(), is_readable: true };
+        let mut half = HalfReader { file, header, bytes: Vec::new(), start: 0, is_readable: true };
         let (mut at, mut sound_end, mut first_gap, mut is_whole) = (0, 0, None, true);
         while at < sound_end + GAP_BYTES_MAX
             && let Some(head) = half.bytes(at, RECORD_HEAD_BYTES as u64)?
@@ -218,7 +227,7 @@ impl JournalContent {
             if let Some((redo, synced)) = record {
                 self.is_torn |= first_gap.is_some();
                 is_whole &= first_gap.is_none_or(|gap| gap >= synced);
-                at += redo.record_bytes();
+                at += padded_record_bytes(redo.bytes.len() as u64);
                 sound_end = at;
                 self.records.push(redo);
             } else {
@@ -236,6 +245,8 @@ struct HalfReader<'f, F> {
     file: &'f F,
     header: LapHeader,
     bytes: Vec<u8>,
+    /// The offset of `bytes` in the region. Earlier bytes were dropped, because reading never moves backwards.
+    start: u64,
     is_readable: bool,
 }
 
@@ -244,7 +255,7 @@ impl<F: DiskFile> HalfReader<'_, F> {
     fn candidate_after(&self, at: u64) -> u64 {
         // The lap number is a record's second word.
         let (words, _) = self.bytes.as_chunks::<ALIGN>();
-        let later = words.iter().skip(usize::try_from(at).unwrap_or(usize::MAX) / ALIGN + 2);
+        let later = words.iter().skip(usize::try_from(at - self.start).unwrap_or(usize::MAX) / ALIGN + 2);
         let others = later.take_while(|word| u64::from_le_bytes(**word) != self.header.lap).count();
         at + ((1 + others) * ALIGN) as u64
     }
@@ -252,10 +263,13 @@ impl<F: DiskFile> HalfReader<'_, F> {
     /// Returns `count` bytes at `at`, or `None` past the end of this region of the journal file.
     fn bytes(&mut self, at: u64, count: u64) -> io::Result<Option<&[u8]>> {
         let place = |at: u64| usize::try_from(at).unwrap_or(usize::MAX);
-        let (read, up_to) = (self.bytes.len() as u64, at + count);
+        let (read, up_to) = (self.start + self.bytes.len() as u64, at + count);
         if read < up_to && up_to <= self.header.bytes {
-            self.bytes.resize(place(up_to.next_multiple_of(READ_BYTES).min(self.header.bytes)), 0);
-            let (new, from) = (&mut self.bytes[place(read)..], self.header.records_at() + read);
+            self.bytes.drain(..place(at.min(read) - self.start));
+            self.start = at.min(read);
+            self.bytes
+                .resize(place(up_to.next_multiple_of(READ_BYTES).min(self.header.bytes) - self.start), 0);
+            let (new, from) = (&mut self.bytes[place(read - self.start)..], self.header.records_at() + read);
             if none_if_lost(self.file.read_at(new, from))?.is_none() {
                 self.is_readable = false;
                 for (page, at) in new.chunks_mut(PAGE_BYTES).zip((from..).step_by(PAGE_BYTES)) {
@@ -263,22 +277,23 @@ impl<F: DiskFile> HalfReader<'_, F> {
                 }
             }
         }
-        Ok(self.bytes.get(place(at)..place(up_to)))
+        Ok(self.bytes.get(place(at - self.start)..place(up_to - self.start)))
     }
 }
 
 /// Returns whether these journal records belong to this segment file. They do not if they would change any byte of a
 /// valid entry. That can happen if an old journal was restored after the log had been deleted and created again.
 pub(super) fn records_belong_to<F: DiskFile>(
-    records: &[Redo],
+    records: &[impl Borrow<Redo>],
     file: &F,
     header: SegmentHeader,
 ) -> io::Result<bool> {
-    if !records.iter().all(|redo| redo.belongs_to(&header)) {
+    let records = || records.iter().map(Borrow::<Redo>::borrow);
+    if !records().all(|redo| redo.belongs_to(&header)) {
         return Ok(false);
     }
     let (len, mut first_change) = (file.len()?, None::<u64>);
-    for redo in records.iter().filter(|redo| redo.at < len) {
+    for redo in records().filter(|redo| redo.at < len) {
         let mut there = vec![0; usize::try_from(redo.end().min(len) - redo.at).map_err(io::Error::other)?];
         none_if_lost(file.read_at(&mut there, redo.at))?;
         // Zeros are not a conflict: a write that never reached the disk leaves them.

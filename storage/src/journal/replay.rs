@@ -17,8 +17,8 @@ use std::thread;
 /// The limit on parallel replay threads.
 const THREADS_MAX: usize = 16;
 
-/// The minimum number of files per replay thread. Fewer are not worth another thread.
-const FILES_PER_THREAD_MIN: usize = 128;
+/// The minimum number of files per thread of a replay or checkpoint. Fewer are not worth another thread.
+pub(super) const FILES_PER_THREAD_MIN: usize = 128;
 
 /// The name of the file that marks the shard's logs as possibly having lost their last entries. See [`mark_torn`].
 const TORN: &str = "torn";
@@ -142,11 +142,11 @@ pub(super) fn replay_and_renew<D: Disk>(
 /// # Errors
 /// As [`replay`].
 pub fn write_back<D: Disk>(disk: &D, data_dir: &Path, records: &[Redo]) -> io::Result<bool> {
-    let mut by_file = BTreeMap::<PathBuf, Vec<Redo>>::new();
+    let mut by_file = BTreeMap::<PathBuf, Vec<&Redo>>::new();
     for redo in records {
-        by_file.entry(redo.path(data_dir)).or_default().push(redo.clone());
+        by_file.entry(redo.path(data_dir)).or_default().push(redo);
     }
-    let files: Vec<(PathBuf, Vec<Redo>)> = by_file.into_iter().collect();
+    let files: Vec<(PathBuf, Vec<&Redo>)> = by_file.into_iter().collect();
     let mut shares = files.chunks(files.len().div_ceil(THREADS_MAX).max(FILES_PER_THREAD_MIN));
     let Some(own) = shares.next() else { return Ok(true) };
     // Use threads because each file blocks on a read and an fsync, and concurrent fsyncs share the disk's flushes.
@@ -164,7 +164,7 @@ pub fn write_back<D: Disk>(disk: &D, data_dir: &Path, records: &[Redo]) -> io::R
 }
 
 /// Like [`write_back`], but leaves any `syncfs` to the caller.
-fn write_files<D: Disk>(disk: &D, files: &[(PathBuf, Vec<Redo>)]) -> io::Result<bool> {
+fn write_files<D: Disk>(disk: &D, files: &[(PathBuf, Vec<&Redo>)]) -> io::Result<bool> {
     let mut are_taken = true;
     for (path, records) in files {
         // Retention, compaction and truncation remove files.

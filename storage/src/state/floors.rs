@@ -13,6 +13,7 @@
 
 use crate::disk::{Disk, DiskFile};
 use crate::segment::{crc32, u32_at, u64_at};
+use raftline_proto::group_map::GroupMap;
 use raftline_proto::ids::{GroupId, Position};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IoSlice};
@@ -69,7 +70,7 @@ pub(super) struct Floors<D: Disk> {
     birth: u64,
     /// The file's fixed-size records: one for the state file, followed by one per group. `None` marks a removed group.
     slots: Vec<Option<FloorSlot>>,
-    places: BTreeMap<GroupId, usize>,
+    places: GroupMap<usize>,
     /// The positions in `slots` that removed groups have freed, for new groups to reuse.
     free: Vec<usize>,
     /// The positions in `slots` that changed since they were written.
@@ -141,7 +142,7 @@ impl<D: Disk> Floors<D> {
             file: None,
             birth: 0,
             slots: vec![Some(FloorSlot::StateSynced(journal, 0))],
-            places: BTreeMap::new(),
+            places: GroupMap::default(),
             free: Vec::new(),
             changed: BTreeSet::new(),
             is_outdated: false,
@@ -194,7 +195,7 @@ impl<D: Disk> Floors<D> {
 
     /// Sets the position up to which a group's log is fsynced, for the next write of this file.
     pub(super) fn note(&mut self, group: GroupId, floor: Position) {
-        let place = *self.places.entry(group).or_insert_with(|| {
+        let place = *self.places.get_or_insert_with(group, || {
             self.free.pop().unwrap_or_else(|| {
                 self.slots.push(None);
                 self.slots.len() - 1

@@ -1,6 +1,7 @@
 //! Tests that the shared journal saves fsyncs and loses no data.
 
 mod rig;
+mod tails;
 
 use crate::common::{Random, contents, random};
 use raftline_proto::ids::{GroupId, Incarnation, Index};
@@ -348,10 +349,14 @@ fn end(disk: &SimDisk, rng: &mut Random) -> SimDisk {
 #[test]
 fn crashes_lose_no_durable_entry_and_the_overlay_matches_replay() {
     let mut journaled = 0;
-    for seed in 0..300 {
+    for seed in 0..600 {
         println!("seed {seed}");
         let mut rng = random(seed);
-        let (mut rig, mut term) = (Rig::new([3000, 20_000, SEGMENT_BYTES][rng.random_range(0..3)]), 1);
+        let limits = LapLimits { large_bytes: LIMITS.bytes << (seed % 3), ..LIMITS };
+        let (mut rig, mut term) =
+            (Rig::of(LOGS, limits, [3000, 20_000, SEGMENT_BYTES][rng.random_range(0..3)]), 1);
+        rig.work().unwrap();
+        rig.tails = (seed % 2 == 1).then(|| tails::limits(1000 << rng.random_range(0..8), 300));
         for _ in 0..5 {
             journaled += live(&mut rig, &mut rng, &mut term).unwrap_or(0);
             let mut disk = end(&rig.disk, &mut rng);
@@ -370,5 +375,5 @@ fn crashes_lose_no_durable_entry_and_the_overlay_matches_replay() {
             }
         }
     }
-    assert!(journaled > 10_000, "{journaled}");
+    assert!(journaled > 20_000, "{journaled}");
 }

@@ -201,10 +201,14 @@ pub enum Mark {
     Journaled,
     /// A power cut left entries that existed only in the write-ahead journal, and not in their segments.
     OnlyInJournal,
+    /// A process was killed while durable entries were in its memory and its journal, but not in their segments.
+    KilledWithTails,
+    /// A follower wrote entries with direct I/O.
+    WrittenDirectly,
 }
 
 /// Every situation that the simulator must cover, in declaration order. [`Marks`] indexes its counters in this order.
-pub const ALL: [Mark; 95] = [
+pub const ALL: [Mark; 97] = [
     Mark::FollowerTruncates,
     Mark::OldTermPendingAtElection,
     Mark::TornTailCut,
@@ -300,6 +304,8 @@ pub const ALL: [Mark; 95] = [
     Mark::ReplicatedCold,
     Mark::Journaled,
     Mark::OnlyInJournal,
+    Mark::KilledWithTails,
+    Mark::WrittenDirectly,
 ];
 
 /// How often each situation occurred that the simulator must cover.

@@ -15,7 +15,7 @@ use raftline_shard::Shard;
 use raftline_shard::config::{Joined, ShardConfig, TopicDefaults};
 use raftline_shard::heartbeat::{HeartbeatMonitor, ShardVitals};
 use raftline_shard::types::{Effect, Event};
-use raftline_storage::{Disk, SimDisk, SyncPart};
+use raftline_storage::{Disk, SimDisk, SyncPart, TailBudget, TailLimits};
 
 use super::facts::Life;
 use super::plan::Plan;
@@ -257,6 +257,12 @@ impl Node {
         let mut promised = Vec::new();
         let (mut pulse, mut shards) = (None, Vec::new());
         let mut effects = Vec::new();
+        // The smallest budgets and tails overflow, and the largest never do. Zero disables lazy writes.
+        let tails = TailLimits {
+            budget: TailBudget::new([0, 4 << 10, 1 << 20, 1 << 20][usize::try_from(seed % 4).unwrap_or(0)]),
+            log_bytes_max: 512 << (plan.seed % 7),
+            direct_bytes_min: 64 << (plan.seed % 4),
+        };
         for number in 0..plan.shards {
             let executor = Executor::new(self.disk.clone(), &dir, number, self.incarnation)
                 .map_err(|error| error.to_string())?;
@@ -265,6 +271,7 @@ impl Node {
                 .with_state_rewrite_from(STATE_RECORDS)
                 .with_footers_from(0)
                 .with_laps_of(LAP_BYTES << (plan.seed % 5), Duration::from_millis(LAP_MILLIS << (seed % 5)))
+                .with_tails(tails.clone())
                 .with_shipping_from(if plan.seed.is_multiple_of(3) { u64::MAX } else { 1 });
             promised.push(executor.state_generation());
             let config = ShardConfig {

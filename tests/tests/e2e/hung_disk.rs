@@ -1,9 +1,5 @@
 //! Tests a broker with several shards whose disk hangs. Its partitions must get new leaders before the disk recovers.
 
-use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::time::{Duration, Instant};
-
 use raftline_client::{Client, NewTopic, ProducerConfig, Record};
 use raftline_proto::ids::{NodeId, PartitionIndex};
 use raftline_tests::cluster::{Cluster, TEST_TIMEOUT, wait_for};
@@ -11,6 +7,7 @@ use raftline_tests::skipped;
 use tempfile::TempDir;
 
 use crate::PROGRAM;
+use crate::loop_disk::{LoopDisk, wall_clock};
 
 const TOPIC: &str = "spread";
 const PARTITIONS: u32 = 8;
@@ -19,7 +16,7 @@ const VICTIM: NodeId = NodeId(1);
 #[tokio::test(flavor = "multi_thread")]
 async fn all_partitions_stay_writable_while_one_disk_hangs() {
     let root = TempDir::with_prefix("raftline-hung-disk-").expect("a temporary directory");
-    let Some(disk) = LoopDisk::mount(root.path(), "node-1") else {
+    let Some(disk) = LoopDisk::mount(root.path(), "node-1", 512 << 20) else {
         skipped("this user may not mount a file system; the simulator hangs its disks in any case");
         return;
     };
@@ -71,62 +68,4 @@ async fn write_everywhere(client: &Client) {
         ticket.await.expect("acknowledged although one disk hangs");
     }
     producer.close().await.expect("nothing is left");
-}
-
-/// A loop-mounted ext4 image that is unmounted on drop.
-struct LoopDisk {
-    path: PathBuf,
-}
-
-/// A guard that blocks all writes to the disk until it is dropped.
-struct Frozen<'a>(&'a LoopDisk);
-
-impl LoopDisk {
-    /// Creates and mounts the image, or returns `None` if this user may not mount.
-    fn mount(root: &Path, name: &str) -> Option<Self> {
-        let (image, path) = (root.join("image"), root.join(name));
-        std::fs::create_dir(&path).expect("a mount point");
-        let file = std::fs::File::create(&image).expect("an image");
-        file.set_len(512 << 20).expect("a sparse file");
-        let run = |program: &str, arguments: &[&str]| {
-            Command::new(program).args(arguments).output().is_ok_and(|output| output.status.success())
-        };
-        let (image, target) = (image.to_str()?, path.to_str()?);
-        let mounted = run("mkfs.ext4", &["-q", "-F", image]) && run("mount", &["-o", "loop", image, target]);
-        mounted.then(|| Self { path: path.clone() })
-    }
-
-    fn freeze(&self) -> Frozen<'_> {
-        assert!(self.fsfreeze("-f"), "a mounted file system can be frozen");
-        Frozen(self)
-    }
-
-    fn fsfreeze(&self, what: &str) -> bool {
-        let output = Command::new("fsfreeze").arg(what).arg(&self.path).output();
-        output.is_ok_and(|output| output.status.success())
-    }
-}
-
-impl Drop for Frozen<'_> {
-    fn drop(&mut self) {
-        self.0.fsfreeze("-u");
-    }
-}
-
-impl Drop for LoopDisk {
-    fn drop(&mut self) {
-        // A process that was killed on a frozen disk exits only shortly after the thaw.
-        let unmounted = |path: &Path| {
-            Command::new("umount").arg(path).output().is_ok_and(|output| output.status.success())
-        };
-        let until = wall_clock() + Duration::from_secs(10);
-        while !unmounted(&self.path) && wall_clock() < until {
-            std::thread::yield_now();
-        }
-    }
-}
-
-#[allow(clippy::disallowed_methods, reason = "a measurement of real time")]
-fn wall_clock() -> Instant {
-    Instant::now()
 }

@@ -10,6 +10,8 @@ mod full_disk;
 mod hung_disk;
 mod leader_discovery;
 mod leader_killed;
+mod loop_disk;
+mod power_cuts;
 mod reassignment;
 mod slow_follower;
 

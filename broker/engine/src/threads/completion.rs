@@ -9,6 +9,7 @@ use raftline_shard::types::Event;
 use raftline_storage::{Allocation, RealDisk, SegmentListing, Suspect};
 use tokio::sync::oneshot;
 
+use crate::threads::cold_reads::ColdRead;
 use raftline_executor::payload::Payload;
 use raftline_executor::readmission::Readmitted;
 use raftline_executor::{CompactionDone, FileWorkDone, OpenedLog, ReadDone, SyncRound};
@@ -25,7 +26,7 @@ pub enum Completion {
     /// An attempt to open a log has finished.
     Opened(Box<OpenedLog<RealDisk>>),
     /// A reader thread has finished a read.
-    Read(Box<ReadDone>),
+    Read(Box<ReadDone>, Option<ColdRead>),
     /// A compaction has finished.
     Compacted(Box<CompactionDone<RealDisk>>),
     /// A batch of file operations has finished.

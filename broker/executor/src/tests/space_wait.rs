@@ -8,7 +8,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
 /// Returns a produce event with `records` records of 100 bytes.
-fn produce(records: u32) -> Event<Payload> {
+pub(super) fn produce(records: u32) -> Event<Payload> {
     let batch = batch_of(records);
     let produce = ProduceRequest {
         request: RequestId(u64::from(records)),
@@ -22,7 +22,7 @@ fn produce(records: u32) -> Event<Payload> {
     Event::Produce { produce, payload: Payload::Batch(batch) }
 }
 
-fn from_leader(message: Message) -> Event<Payload> {
+pub(super) fn from_leader(message: Message) -> Event<Payload> {
     Event::Peer { from: PEER, group: GROUP, message, entries: Vec::new(), payload: None }
 }
 

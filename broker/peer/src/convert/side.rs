@@ -15,6 +15,7 @@ pub(super) fn encode(message: SideMessage, entries: Vec<Bytes>) -> pb::Side {
     let body = match message {
         SideMessage::FetchRange(range) => Body::FetchRange(put(range)),
         SideMessage::Range(range) => Body::Range(put(range)),
+        SideMessage::HasReaders => Body::HasReaders(pb::Done {}),
         SideMessage::Reopened => Body::Reopened(pb::Done {}),
         SideMessage::Chunk(chunk) => Body::Chunk(put_chunk(chunk)),
         SideMessage::Stored { chunk, bytes } => {
@@ -43,6 +44,7 @@ pub(super) fn decode(fields: &Fields, side: pb::Side) -> Result<Inbound, Malform
     let message = match side.message.ok_or(Malformed::NoBody { group })? {
         Body::FetchRange(range) => SideMessage::FetchRange(get(range)?),
         Body::Range(range) => SideMessage::Range(get(range)?),
+        Body::HasReaders(_) => SideMessage::HasReaders,
         Body::Reopened(_) => SideMessage::Reopened,
         Body::Chunk(chunk) => SideMessage::Chunk(get_chunk(chunk)),
         Body::Stored(stored) => SideMessage::Stored {

@@ -149,6 +149,16 @@ impl<'a, 't, P> Context<'a, 't, P> {
         }
     }
 
+    /// Delays announcing commits to followers: see [`Group::hold_commit_notices`].
+    pub fn hold_commit_notices(&mut self) {
+        self.group.hold_commit_notices(self.turn);
+    }
+
+    /// Tells the leader that this follower serves a consumer: see [`Group::announce_readers`].
+    pub fn announce_readers(&mut self) {
+        self.group.announce_readers(self.turn);
+    }
+
     /// Hides the records below `offset` from readers, because a committed log entry has ordered their deletion.
     pub fn trim_to(&mut self, offset: Offset) {
         self.group.tail.trim_to(offset);

@@ -9,12 +9,12 @@ use raftline_proto::time::Monotonic;
 
 /// A set of requests of one type that wait for log entries of one Raft group.
 ///
-/// An empty set takes only one word of memory, which matters because most groups are idle.
+/// After [`Parking::free_unused`], an empty set takes only one word of memory, which matters because most groups are idle.
 #[derive(Debug)]
 pub(crate) struct Parking<T>(Option<Box<ParkedRequests<T>>>);
 
-/// The contents of a non-empty set of waiting requests. Invariant: `deadlines` has exactly one item for each item of
-/// `waiting`, and neither is empty.
+/// The contents of a set of waiting requests. Invariant: `deadlines` has exactly one item for each item of
+/// `waiting`.
 #[derive(Debug)]
 struct ParkedRequests<T> {
     waiting: BTreeMap<(Index, RequestId), Parked<T>>,
@@ -57,7 +57,12 @@ impl<T> Parking<T> {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.0.is_none()
+        self.len() == 0
+    }
+
+    /// Frees the memory of an empty set, which is otherwise kept for the next request.
+    pub fn free_unused(&mut self) {
+        self.0.take_if(|all| all.waiting.is_empty());
     }
 
     pub fn first_deadline(&self) -> Option<Monotonic> {
@@ -96,7 +101,6 @@ impl<T> Parking<T> {
         let all = self.0.as_mut()?;
         let parked = all.waiting.remove(&key)?;
         all.deadlines.remove(&(parked.deadline, key.0, key.1));
-        self.0.take_if(|all| all.waiting.is_empty());
         Some(parked)
     }
 }

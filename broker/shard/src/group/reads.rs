@@ -65,6 +65,7 @@ impl Group {
     /// linearizable read.
     pub fn on_read_index<P>(&mut self, node: NodeId, ticket: u64, turn: &Turn<'_, P>) {
         if self.leading.is_some() && self.barriers.len() < PARKED_QUERIES_MAX {
+            self.on_follower_reads(turn.now.monotonic);
             self.wait(Reader::Replica { node, ticket }, turn);
         }
     }

@@ -132,16 +132,17 @@ impl Tail {
 
     /// Removes and returns the first pending entry, if its index is at or below `through`.
     pub fn pop_committed(&mut self, through: Index) -> Option<TailEntry> {
-        let Some(front) = self.pending.front() else {
-            // Free the buffer, since most groups stay idle after this.
-            self.pending.shrink_to_fit();
-            return None;
-        };
+        let front = self.pending.front()?;
         if front.id.index > through {
             return None;
         }
         self.applied = front.id.index;
         self.pending.pop_front()
+    }
+
+    /// Frees the memory that applied entries have left unused.
+    pub fn free_unused(&mut self) {
+        self.pending.shrink_to_fit();
     }
 
     /// Removes the entries at `from` and later, and returns them last first.

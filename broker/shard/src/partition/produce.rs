@@ -174,6 +174,9 @@ impl Partition {
         let ProduceRequest { request, durability, deadline, batch, .. } = *request;
         // A committed transaction must not lose one of its batches.
         let durability = if batch.role == BatchRole::Plain { durability } else { Durability::Quorum };
+        // Replicas may hold the earlier copy of a retried batch only in their process's memory, which `kill -9` loses.
+        let is_retry = receipt.duplicate && durability == Durability::Memory;
+        let durability = if is_retry { Durability::Quorum } else { durability };
         let reached = match durability {
             Durability::Quorum => entry.index <= status.commit,
             Durability::Memory => entry.index <= status.commit.max(self.received),

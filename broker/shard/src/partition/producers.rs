@@ -159,11 +159,14 @@ impl Producers {
                 self.pending.remove(&stamp.id);
             }
         }
+        self.committed.fold(stamp.id, &Write::new(entry, base_offset, &stamp, info))
+    }
+
+    /// Frees the root node that an empty `BTreeMap` keeps.
+    pub fn free_unused(&mut self) {
         if self.pending.is_empty() {
-            // Free the root node that an empty `BTreeMap` keeps, since most groups are idle.
             self.pending.clear();
         }
-        self.committed.fold(stamp.id, &Write::new(entry, base_offset, &stamp, info))
     }
 
     /// Replaces the committed state with a committed snapshot.

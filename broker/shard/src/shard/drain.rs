@@ -96,6 +96,7 @@ impl Shard {
         let room = if is_late { usize::MAX } else { DRAIN_WINDOW - window.under_way.len() };
         window.under_way.extend(led.by_ref().take(room));
         let untouched = window.untouched.and(led.next());
+        drop(led);
         let ids: Vec<GroupId> = rest.map(|(id, _)| *id).take_while(|id| Some(*id) != untouched).collect();
         window.untouched = untouched;
         window.next =

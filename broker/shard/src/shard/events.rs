@@ -3,6 +3,7 @@
 use super::Shard;
 use crate::controller::Controller;
 use crate::group::context::Context;
+use crate::limits::LAZY_WRITES_LEVEL;
 use crate::partition::fetch::refuse_fetch;
 use crate::partition::produce::refuse;
 use crate::partition::{Partition, delete_records};
@@ -22,16 +23,28 @@ impl Shard {
         match event {
             Event::Tick => self.tick(now, effects),
             Event::Produce { produce, payload } => {
+                let is_busy =
+                    self.produce_rate.count(now.monotonic) >= self.config.timings.busy_batches_per_second;
+                // The followers of a state machine apply every commit.
+                let holds =
+                    is_busy && produce.in_term.is_none() && self.image.feature_level >= LAZY_WRITES_LEVEL;
                 let ask = |partition: &mut Partition, context: &mut Context<'_, '_, P>| {
                     partition.produce(produce, payload, context);
+                    if holds {
+                        context.hold_commit_notices();
+                    }
                 };
                 if !self.with_partition(now, produce.group, effects, ask) {
                     effects.push(refuse(produce.request, ProduceError::UnknownGroup));
                 }
             }
             Event::Fetch(fetch) => {
+                let announces = self.image.feature_level >= LAZY_WRITES_LEVEL;
                 if !self.with_partition(now, fetch.group, effects, |partition, context| {
                     partition.fetch(fetch, context);
+                    if announces {
+                        context.announce_readers();
+                    }
                 }) {
                     effects.push(refuse_fetch(fetch.request, FetchError::UnknownGroup));
                 }

@@ -15,6 +15,8 @@ pub enum SideMessage {
     /// The leader's answer to `ReadIndex`, with its commit index. It is sent after a majority has confirmed the
     /// leadership, in a check that started after the request arrived.
     ReadIndexReply { ticket: u64, commit: Index },
+    /// Tells the leader that the sender serves consumers, and so needs each new commit index without delay.
+    HasReaders,
     /// Requests a range of entries from another replica, because the sender's own copy of them is corrupt.
     FetchRange(EntryRange),
     /// Answers `FetchRange`. The payload holds the first entries of the range, and is absent if the sender lacks them.

@@ -8,6 +8,7 @@ mod world;
 
 mod broker_removal;
 mod campaign;
+mod commit_notices;
 mod compaction;
 mod controller;
 mod delete_records;

@@ -7,7 +7,7 @@ use raftline_proto::ids::{EntryId, GroupId, Incarnation, Position, Term};
 use raftline_proto::time::Monotonic;
 use raftline_storage::journal::{self, Replayed};
 use raftline_storage::{
-    Disk, LapLimits, Log, OpenError, SharedJournal, SimDisk, SyncSet, SyncTicket, log_dir,
+    Disk, LapLimits, Log, OpenError, SharedJournal, SimDisk, SyncSet, SyncTicket, TailLimits, log_dir,
 };
 use rand::Rng;
 use std::io;
@@ -17,7 +17,13 @@ use std::time::Duration;
 
 pub const LOGS: usize = 4;
 pub const OWNER: Incarnation = Incarnation(7);
-pub const LIMITS: LapLimits = LapLimits { bytes: 8192, age: Duration::from_secs(10), files: 100 };
+pub const LIMITS: LapLimits = LapLimits {
+    bytes: 8192,
+    large_bytes: 8192,
+    large_from_files: 2,
+    age: Duration::from_secs(10),
+    files: 100,
+};
 /// The offset in the journal file at which the records of its first region start.
 pub const RECORDS_AT: u64 = 8192;
 /// The size of a journal record's header.
@@ -47,6 +53,8 @@ pub struct Rig {
     /// The entries confirmed as durable, per log.
     pub durable: Vec<Vec<Entry>>,
     pub floors: Vec<Position>,
+    /// The limits of lazy writes, or `None` to write at once.
+    pub tails: Option<TailLimits>,
     limits: LapLimits,
     segment_bytes: u64,
 }
@@ -95,7 +103,17 @@ impl Rig {
         };
         let logs = (0..floors.len()).map(open).collect::<Result<Vec<_>, _>>()?;
         let (durable, floors) = logs.iter().map(|log| (contents(log), log.durable_position())).unzip();
-        Ok(Self { disk, journal, logs, now: Monotonic::ZERO, durable, floors, limits, segment_bytes })
+        Ok(Self {
+            disk,
+            journal,
+            logs,
+            now: Monotonic::ZERO,
+            durable,
+            floors,
+            tails: None,
+            limits,
+            segment_bytes,
+        })
     }
 
     /// Restarts on `disk`, and asserts that all confirmed entries survived.
@@ -104,7 +122,7 @@ impl Rig {
         for (before, after) in self.durable.iter().zip(&next.durable) {
             assert!(after.starts_with(before), "{} entries of {} are left", after.len(), before.len());
         }
-        next
+        Self { tails: self.tails.clone(), ..next }
     }
 
     /// Replays the journal on `disk`, and returns the result and the logs that are then corrupt.
@@ -122,8 +140,16 @@ impl Rig {
         let (group, base_offset, payload_bytes) = (log.group(), log.next_offset(), bytes.try_into().unwrap());
         let header =
             EntryHeader { group, id, kind: EntryKind::Data, base_offset, record_count: 1, payload_bytes };
-        log.append(header, [payload.into(), Bytes::new()]);
-        log.write().is_ok()
+        // Logs with even numbers lead, and the others follow.
+        if group.0 % 2 == 0 {
+            log.append(header, [payload.into(), Bytes::new()]);
+        } else {
+            log.append_encoded(&[header], [&header.encode(&[&payload])[..], &payload].concat().into());
+        }
+        match &self.tails {
+            Some(limits) => log.write_lazily(limits).is_ok(),
+            None => log.write().is_ok(),
+        }
     }
 
     pub fn append_to_all(&mut self, bytes: usize) {

@@ -365,6 +365,9 @@ impl World {
     /// Simulates a killed process: its writes stay in the page cache, and its file handles become invalid.
     pub(super) fn kill_disk_handles(&mut self, id: NodeId) {
         self.with_node(id, |node| node.disk = node.disk.kill());
+        if self.nodes.get(&id).is_some_and(|node| needs_journal(&node.disk)) {
+            self.mark(Mark::KilledWithTails);
+        }
     }
 
     /// Simulates a power cut: unsynced sectors and directory entries survive at random.

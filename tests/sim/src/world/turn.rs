@@ -251,6 +251,9 @@ impl World {
         if round.journaled() > 1 {
             self.mark(Mark::Journaled);
         }
+        if self.nodes.get(&life.node).is_some_and(|node| node.disk.counters().direct_writes > 0) {
+            self.mark(Mark::WrittenDirectly);
+        }
         let parts = round.split(self.rng.index_through(4) + 1);
         let left = parts.len();
         let early: Vec<bool> = (0..left).map(|_| self.rng.coin()).collect();

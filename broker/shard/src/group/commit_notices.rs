@@ -1,0 +1,101 @@
+//! Lets a busy leader send its commit index with the next entry, instead of in a message of its own
+//! (docs/decisions/0043).
+//!
+//! With one batch at a time, those messages and their replies are half of a partition's traffic. Only a follower that
+//! serves reads needs them promptly, and such a follower tells its leader.
+
+use super::{Group, Stage, Turn};
+use crate::limits::{READERS_ANNOUNCE_INTERVAL, READERS_REMEMBERED};
+use crate::types::{Effect, SideMessage};
+use core::time::Duration;
+use raftline_proto::time::Monotonic;
+
+/// A replica's state for delaying the announcement of commits.
+#[derive(Debug, Default)]
+pub(super) struct CommitNotices {
+    /// The end of the current delay.
+    pub(super) held_until: Option<Monotonic>,
+    /// When this replica last reported consumers to its leader, or received such a report.
+    readers_at: Option<Monotonic>,
+}
+
+impl Group {
+    /// Delays announcing commits after a produce, unless a follower has consumers. The delay ends before the leader
+    /// would conclude that its followers make no progress.
+    pub fn hold_commit_notices<P>(&mut self, turn: &Turn<'_, P>) {
+        let now = turn.now.monotonic;
+        if let Stage::Open(raft) = &mut self.stage
+            && self.leading.is_some()
+            && self.commit_notices.readers_at.is_none_or(|at| now >= at + READERS_REMEMBERED)
+        {
+            raft.hold_commit_notices(true);
+            self.commit_notices.held_until = Some(now + turn.config.timings.resend / 2);
+        }
+    }
+
+    /// Ends the delay in announcing commits if its time is up.
+    pub fn tick_commit_notices(&mut self, now: Monotonic) {
+        if self.commit_notices.held_until.is_some_and(|until| until <= now) {
+            self.release_commit_notices();
+        }
+    }
+
+    /// Handles a follower's report that it serves reads.
+    pub fn on_follower_reads(&mut self, now: Monotonic) {
+        self.commit_notices.readers_at = Some(now);
+        self.release_commit_notices();
+    }
+
+    /// Tells the leader that this follower serves a consumer, unless it did so recently.
+    pub fn announce_readers<P>(&mut self, turn: &mut Turn<'_, P>) {
+        let now = turn.now.monotonic;
+        if let Stage::Open(raft) = &self.stage
+            && let Some(to) = raft.leader().filter(|leader| *leader != self.node)
+            && self.commit_notices.readers_at.is_none_or(|at| now >= at + READERS_ANNOUNCE_INTERVAL)
+        {
+            self.commit_notices.readers_at = Some(now);
+            turn.effects.push(Effect::SendSide { group: self.id, to, message: SideMessage::HasReaders });
+        }
+    }
+
+    fn release_commit_notices(&mut self) {
+        self.commit_notices.held_until = None;
+        if let Stage::Open(raft) = &mut self.stage {
+            raft.hold_commit_notices(false);
+        }
+    }
+}
+
+/// A count of the batches that a shard receives from producers, per second.
+#[derive(Debug, Default)]
+pub(crate) struct ProduceRate {
+    second_began: Monotonic,
+    this_second: u32,
+    last_second: u32,
+}
+
+impl ProduceRate {
+    /// Counts a batch, and returns the number of batches in this second or the last one, whichever is higher.
+    pub fn count(&mut self, now: Monotonic) -> u32 {
+        const SECOND: Duration = Duration::from_secs(1);
+        if now >= self.second_began + SECOND {
+            let last_second = if now < self.second_began + SECOND * 2 { self.this_second } else { 0 };
+            *self = Self { second_began: now, this_second: 0, last_second };
+        }
+        self.this_second = self.this_second.saturating_add(1);
+        self.this_second.max(self.last_second)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_burst_counts_for_one_more_second() {
+        let (mut rate, at) =
+            (ProduceRate::default(), |millis| Monotonic::ZERO + Duration::from_millis(millis));
+        let counts = [0, 10, 20, 1000, 1900, 2000, 5000].map(|millis| rate.count(at(millis)));
+        assert_eq!(counts, [1, 2, 3, 3, 3, 2, 1]);
+    }
+}

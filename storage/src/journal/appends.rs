@@ -1,0 +1,51 @@
+//! The appends of one log that the next journal write makes durable, as one record.
+
+use crate::segment::SegmentHeader;
+use bytes::Bytes;
+use raftline_proto::ids::{GroupId, Position};
+
+/// Contiguous appends to one segment. Their bytes are shared with the log's tail.
+pub(crate) struct Appends {
+    pub(crate) group: GroupId,
+    pub(crate) sequence: u64,
+    /// The segment's base position in the log.
+    pub(crate) base_position: Position,
+    /// The file offset of the first byte.
+    pub(crate) at: u64,
+    /// The file offset after the last byte.
+    pub(crate) end: u64,
+    /// The appends before `latest`. Usually there are none, and the vector then needs no memory.
+    earlier: Vec<Bytes>,
+    latest: Bytes,
+}
+
+impl Appends {
+    /// Starts with the complete entries `bytes`, which were appended at file offset `at`.
+    pub(crate) fn new(header: &SegmentHeader, at: u64, bytes: Bytes) -> Self {
+        let SegmentHeader { group, sequence, base_position, .. } = *header;
+        Self {
+            group,
+            sequence,
+            base_position,
+            at,
+            end: at + bytes.len() as u64,
+            earlier: Vec::new(),
+            latest: bytes,
+        }
+    }
+
+    /// Adds the complete entries that directly follow.
+    pub(crate) fn push(&mut self, bytes: Bytes) {
+        self.end += bytes.len() as u64;
+        self.earlier.push(std::mem::replace(&mut self.latest, bytes));
+    }
+
+    /// Returns the entries of the last append.
+    pub(crate) const fn latest(&self) -> &Bytes {
+        &self.latest
+    }
+
+    pub(super) fn parts(&self) -> impl Iterator<Item = &Bytes> {
+        self.earlier.iter().chain([&self.latest])
+    }
+}
