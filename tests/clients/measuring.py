@@ -175,7 +175,8 @@ class Process:
         """Voluntary ones, of the threads that there are now, by their names without numbers."""
         found = collections.Counter()
         for thread in os.listdir(f"/proc/{self.pid}/task"):
-            with open(f"/proc/{self.pid}/task/{thread}/comm") as name:
+            # A checkpoint's threads end while they are counted.
+            with contextlib.suppress(FileNotFoundError, ProcessLookupError), open(f"/proc/{self.pid}/task/{thread}/comm") as name:
                 found[name.read().rstrip("-0123456789\n")] += self._field(f"task/{thread}/status", "voluntary_ctxt")
         return found
 

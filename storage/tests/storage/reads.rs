@@ -198,7 +198,7 @@ fn no_kind_of_read_returns_a_flipped_bit() {
 fn peer_reads_skip_verification_only_before_the_first_sync() {
     let (disk, mut log) = fresh(1 << 20);
     // Write more than reads serve from the journal's in-memory copy.
-    fill(&mut log, 1, 200, 100);
+    fill(&mut log, 1, 1000, 100);
     let file = segment_files(&disk).remove(0);
     disk.damage(&file, 64 + 9 * 148 + 100, b"rot").unwrap();
     let up_to = |read: Result<raftline_storage::EntriesRead, _>| read.map(|read| read.up_to).ok();

@@ -105,6 +105,8 @@ fn reading_a_shortened_file_is_an_error() {
     let root = tempfile::tempdir().unwrap();
     let mut log = open(root.path(), 1 << 20);
     let entries = fill(&mut log, 1, 100, 1000);
+    // Until the fsync, reads use the copy that the log keeps for the journal.
+    sync(&mut log);
     assert_eq!(contents(&log), entries);
     let file = root.path().join("groups/7/0000000000000001.segment");
     std::fs::OpenOptions::new().write(true).open(&file).unwrap().set_len(4096).unwrap();
@@ -125,6 +127,7 @@ fn cached_reads_are_not_copied_and_copies_are_counted_until_dropped() {
     let dir = root.path().join("groups/7");
     let mut log = Log::open(disk.clone(), &dir, GROUP, options(1 << 20), Position::ZERO).unwrap();
     fill(&mut log, 1, 100, 1000);
+    sync(&mut log);
     let read = log.read_entries(Index(1), Index(101), u64::MAX).unwrap();
     assert!(read.bytes > 100_000);
     assert_eq!(disk.bytes_held(), 0, "it has just been written: it is in the page cache");
