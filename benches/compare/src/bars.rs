@@ -2,7 +2,7 @@
 //! of one benchmark run. The run measures each system several times, and the median of the ratios is compared with the
 //! limit.
 
-use crate::cases::{CONSUME_LARGE, CONSUME_SMALL, Case, FLAT, PACED};
+use crate::cases::{CONSUME_LARGE, CONSUME_SMALL, Case, FLAT, KEYED, PACED};
 use crate::limits::Limits;
 use crate::results::{Results, Turn, median, quotient, range};
 use crate::systems::System::{self, Kafka, KafkaFlush, Nats, NatsSync, Rabbitmq, Raftline, RaftlineNative};
@@ -76,14 +76,32 @@ impl Judge<'_> {
         self.against_limit(PACED, RaftlineNative, P50, sync, AtMost(6.0));
         self.against_limit(PACED, RaftlineNative, P99, sync, AtMost(30.0));
         self.against_limit(PACED, RaftlineNative, BROKER_CORES, ("one core", |_| 1.0), AtMost(0.35));
-        let floor: Limit = ("2 × (sync + 2 round trips)", Limits::one_record_ms);
-        self.against_limit(Case::Single, Raftline, P50, floor, AtMost(1.2));
-        self.against_limit(Case::Single, RaftlineNative, P50, floor, AtMost(1.2));
+        for system in [Raftline, RaftlineNative] {
+            self.against_limit(
+                Case::Single,
+                system,
+                P50,
+                ("the floor", |it| it.floor.one_record_ms),
+                AtMost(1.4),
+            );
+            let cpu: Figure = ("brokers' CPU", |turn| quotient(1e6, turn.records_per_broker_second()?));
+            self.against_limit(
+                Case::Single,
+                system,
+                cpu,
+                ("the floor", |it| it.floor.one_record_cpu_us),
+                AtMost(1.8),
+            );
+        }
+        self.against_limit(KEYED, Raftline, P50, ("the floor", |it| it.floor.busy_ms), AtMost(4.0));
         self.against_system(Case::Single, Kafka, P50, AtMost(0.8));
     }
 
     fn large_loads(&mut self) {
         let efficiency: Figure = ("records a CPU-second", Turn::records_per_cpu_second);
+        let of_brokers: Figure = ("records a broker CPU-second", Turn::records_per_broker_second);
+        let floor: Limit = ("the floor", |limits| limits.floor.records_per_cpu_second);
+        self.against_limit(FLAT, Raftline, of_brokers, floor, AtLeast(0.65));
         self.against_system(FLAT, Kafka, efficiency, AtLeast(1.5));
         self.against_system(FLAT, KafkaFlush, efficiency, AtLeast(3.5));
         self.against_system(FLAT, Nats, efficiency, AtLeast(5.0));
@@ -97,6 +115,7 @@ impl Judge<'_> {
         let rate: Figure = ("records/s", |turn| Some(turn.records_per_second()));
         for (case, few, figure, bound) in [
             (Case::Paced { partitions: 1024 }, PACED, P50, AtMost(2.0)),
+            (Case::Keyed { partitions: 1024 }, KEYED, P50, AtMost(3.0)),
             (Case::Flat { partitions: 1024 }, FLAT, rate, AtLeast(0.7)),
             (Case::Flat { partitions: 10_000 }, FLAT, rate, AtLeast(0.3)),
         ] {

@@ -1,5 +1,6 @@
 //! The workloads. A scenario consists of one or more cases, and a case is one load applied to several systems.
 
+use crate::floor::BUSY_RATE;
 use crate::load::{Load, Pace};
 use crate::results::Results;
 use crate::systems::System;
@@ -19,6 +20,8 @@ pub enum Scenario {
     Half,
     /// Raftline at a fixed and at the maximum rate over many partitions; implies `paced` and `flat`.
     Partitions,
+    /// 15,000 keyed records a second over 16 and over many partitions, no linger.
+    Keyed,
     /// Reading from the page cache, batches of 64 KiB and of 4 KiB.
     Consume,
 }
@@ -28,6 +31,7 @@ pub enum Scenario {
 #[serde(tag = "kind", rename_all = "kebab-case")]
 pub enum Case {
     Paced { partitions: u32 },
+    Keyed { partitions: u32 },
     Single,
     Flat { partitions: u32 },
     Half { of: System },
@@ -65,6 +69,10 @@ impl Case {
                 cases.extend([Self::Paced { partitions }, Self::Flat { partitions }]);
             }
         }
+        if has(&[Scenario::Keyed]) {
+            cases.push(KEYED);
+            cases.extend(many_partitions.iter().map(|&partitions| Self::Keyed { partitions }));
+        }
         if has(&[Scenario::Consume]) {
             cases.extend([CONSUME_LARGE, CONSUME_SMALL]);
         }
@@ -77,11 +85,13 @@ impl Case {
         let takes_part = |system: &System| {
             let is_raftline = matches!(system, System::Raftline | System::RaftlineNative);
             match self {
-                Self::Paced { partitions } | Self::Flat { partitions } if partitions > PARTITIONS => {
+                Self::Paced { partitions } | Self::Keyed { partitions } | Self::Flat { partitions }
+                    if partitions > PARTITIONS =>
+                {
                     // These bars compare Raftline with itself, and Kafka needs minutes for each such turn.
                     is_raftline
                 }
-                Self::Paced { .. } | Self::Flat { .. } | Self::Single => true,
+                Self::Paced { .. } | Self::Keyed { .. } | Self::Flat { .. } | Self::Single => true,
                 Self::Half { of } => [System::Raftline, of].contains(system),
                 Self::Consume { .. } => is_raftline || *system == System::Kafka,
             }
@@ -96,9 +106,12 @@ impl Case {
     /// Returns the case's workload. Returns `None` if the workload's rate derives from a maximum throughput that was
     /// not measured.
     pub fn work(self, so_far: &Results) -> Option<Work> {
-        let produce = |partitions, pace, linger_ms| Work::Produce(Load { partitions, pace, linger_ms });
+        let is_keyed = matches!(self, Self::Keyed { .. });
+        let produce =
+            |partitions, pace, linger_ms| Work::Produce(Load { partitions, is_keyed, pace, linger_ms });
         Some(match self {
             Self::Paced { partitions } => produce(partitions, Pace::Rate(PACED_RATE), 0),
+            Self::Keyed { partitions } => produce(partitions, Pace::Rate(BUSY_RATE.into()), 0),
             Self::Single => produce(1, Pace::OneAtATime, 0),
             Self::Flat { partitions } => produce(partitions, Pace::FlatOut, LINGER_MS_DEFAULT),
             Self::Half { of } => {
@@ -112,6 +125,7 @@ impl Case {
     pub fn title(self) -> String {
         match self {
             Self::Paced { partitions } => format!("{PACED_RATE} records/s over {partitions} partitions"),
+            Self::Keyed { partitions } => format!("{BUSY_RATE} keyed records/s over {partitions} partitions"),
             Self::Single => "One record at a time".into(),
             Self::Flat { partitions } => format!("Flat out over {partitions} partitions"),
             Self::Half { of } => format!("Half of the maximum of {}", of.label()),
@@ -124,6 +138,8 @@ impl Case {
 pub const PARTITIONS: u32 = 16;
 /// The fixed-rate case with the default partition count. Latencies with many partitions are compared with it.
 pub const PACED: Case = Case::Paced { partitions: PARTITIONS };
+/// The keyed case with the default partition count.
+pub const KEYED: Case = Case::Keyed { partitions: PARTITIONS };
 /// The maximum-throughput case with the default partition count. Throughput with many partitions is compared with it.
 pub const FLAT: Case = Case::Flat { partitions: PARTITIONS };
 /// Consumption of 64 KiB batches, at 1 KiB per record.

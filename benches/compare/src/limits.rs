@@ -1,6 +1,7 @@
 //! Measures the machine's raw disk, network and memory performance, without any broker.
 
 use crate::clock;
+use crate::floor::{Floor, connect};
 use crate::results::median;
 use crate::usage;
 use anyhow::{Context as _, anyhow};
@@ -8,7 +9,7 @@ use serde::Serialize;
 use std::fs::File;
 use std::hint::black_box;
 use std::io::{self, Read as _, Write as _};
-use std::net::{Ipv4Addr, TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::thread;
@@ -31,10 +32,11 @@ pub struct Limits {
     pub sendfile_large_mb_per_cpu_second: f64,
     pub memcpy_mb_per_second: f64,
     pub crc32c_mb_per_second: f64,
+    pub floor: Floor,
 }
 
 impl Limits {
-    /// Measures the machine's raw performance, using the disk that holds `folder`. Takes three seconds.
+    /// Measures the machine's raw performance, using the disk that holds `folder`. Takes seven seconds.
     pub fn measure(folder: &Path) -> anyhow::Result<Self> {
         let bytes = vec![0x5a; FILE_BYTES];
         // Write page by page. Larger writes create larger page cache folios, which make a small fsync slower.
@@ -62,12 +64,8 @@ impl Limits {
             sendfile_large_mb_per_cpu_second: sendfile(&file, 1 << 20)?,
             memcpy_mb_per_second: mb_per_second(&copies, FILE_BYTES),
             crc32c_mb_per_second: mb_per_second(&checksums, 64 << 10),
+            floor: Floor::measure(folder)?,
         })
-    }
-
-    /// Returns the reference latency of a single record: twice the sum of one fsync and two round trips.
-    pub fn one_record_ms(&self) -> f64 {
-        2.0 * (self.sync_ms_p50 + 2.0 * self.round_trip_ms_p50)
     }
 }
 
@@ -113,10 +111,7 @@ fn drain(mut stream: &TcpStream) {
 
 /// Runs `near` on one end of a loopback connection, and `far` on the other end in its own thread.
 fn connected<T>(far: fn(&TcpStream), near: impl FnOnce(&TcpStream) -> io::Result<T>) -> anyhow::Result<T> {
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-    let (near_end, far_end) = (TcpStream::connect(listener.local_addr()?)?, listener.accept()?.0);
-    near_end.set_nodelay(true)?;
-    far_end.set_nodelay(true)?;
+    let (near_end, far_end) = connect()?;
     let far = thread::Builder::new().name("far end".into()).spawn(move || far(&far_end))?;
     let result = near(&near_end);
     drop(near_end);

@@ -11,14 +11,17 @@ use parking_lot::{Condvar, Mutex};
 use rand::RngCore as _;
 use serde::Serialize;
 use std::fmt::Display;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::num::NonZeroU64;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-/// A produce workload. Records are distributed round-robin, so all partitions are active.
+/// A produce workload. All partitions are active.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Load {
     pub partitions: u32,
+    /// Whether a hash picks each record's partition, as it does for records with keys. Otherwise the partitions alternate.
+    pub is_keyed: bool,
     pub pace: Pace,
     /// The linger time, which only librdkafka uses.
     pub linger_ms: u32,
@@ -224,7 +227,11 @@ impl<'a> Sender<'a> {
 
     fn send(&mut self, due: Instant) -> anyhow::Result<()> {
         let position = self.sent % POOL_RECORDS * RECORD_BYTES;
-        let partition = u32::try_from(self.sent % self.load.partitions as usize)?;
+        // The first records alternate, so that each partition gets one before the measurement.
+        let partition = match self.load.is_keyed && self.sent >= self.load.partitions as usize {
+            true => u32::try_from(KEY_HASHER.hash_one(self.sent % KEYS) % u64::from(self.load.partitions))?,
+            false => u32::try_from(self.sent % self.load.partitions as usize)?,
+        };
         self.sent += 1;
         self.producer.send(partition, self.pool.slice(position..position + RECORD_BYTES), self.tally.due(due))
     }
@@ -232,6 +239,8 @@ impl<'a> Sender<'a> {
 
 /// The size of each value. Records have no key.
 pub const RECORD_BYTES: usize = 1024;
+const KEYS: usize = 100_000;
+const KEY_HASHER: BuildHasherDefault<DefaultHasher> = BuildHasherDefault::new();
 const POOL_RECORDS: usize = 4099;
 const LATENCY_US_MAX: u64 = 3_600_000_000;
 /// The time after the end of the load during which overdue records are still sent.
@@ -254,7 +263,7 @@ mod tests {
         }
     }
 
-    const LOAD: Load = Load { partitions: 1, pace: Pace::Rate(1000.0), linger_ms: 0 };
+    const LOAD: Load = Load { partitions: 1, is_keyed: false, pace: Pace::Rate(1000.0), linger_ms: 0 };
 
     /// Runs one second of load that starts `late` behind schedule. Returns the unsent count and the latencies.
     fn behind(late: Duration) -> (u64, Histogram<u64>) {

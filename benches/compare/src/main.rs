@@ -3,7 +3,7 @@
 //! read the report.
 //!
 //! In reading order: `options`, `systems`, `cases` (the workloads); `run` (their order), `warm_up`, `turn` (one
-//! measurement), `load` (the load generator), `clients`; `clusters`, `processes`, `usage`; `limits`; `results`, `bars`,
+//! measurement), `load` (the load generator), `clients`; `clusters`, `processes`, `usage`; `limits`, `floor`; `results`, `bars`,
 //! `report`.
 
 mod bars;
@@ -11,6 +11,7 @@ mod cases;
 mod clients;
 mod clock;
 mod clusters;
+mod floor;
 mod limits;
 mod load;
 mod options;

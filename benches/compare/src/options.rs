@@ -45,7 +45,7 @@ pub struct Options {
     #[arg(long, value_name = "FILE", env = "RAFTLINE")]
     pub raftline: Option<PathBuf>,
     /// Any 4.x version on Maven Central.
-    #[arg(long, value_name = "VERSION", env = "KAFKA_VERSION", default_value = "4.1.0")]
+    #[arg(long, value_name = "VERSION", env = "KAFKA_VERSION", default_value = "4.4.0")]
     pub kafka_version: String,
     /// Version of the NATS Go module, 2.11 or later.
     #[arg(long, value_name = "VERSION", default_value = "2.15.3")]

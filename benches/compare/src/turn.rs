@@ -103,7 +103,8 @@ impl Testbed<'_> {
 
     /// Measures consumption. The topic is always read to its end, so that no fetched record goes uncounted.
     fn consume(&self, topic: &Topic, batch_records: u32, timing: Timing) -> anyhow::Result<Turn> {
-        let load = Load { partitions: topic.partitions, pace: Pace::FlatOut, linger_ms: 1000 };
+        let load =
+            Load { partitions: topic.partitions, is_keyed: false, pace: Pace::FlatOut, linger_ms: 1000 };
         let (mut config, tally) =
             (librdkafka::producer_config(topic.cluster.ports, load), Arc::new(Tally::new()));
         // Each batch is one request, so `acks=all` would take minutes. The first read pass waits for replication

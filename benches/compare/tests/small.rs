@@ -11,17 +11,17 @@ use std::process::{Command, Stdio};
 #[test]
 fn writing_beside_kafka() {
     let systems = "raftline,kafka,kafka-flush";
-    check(systems, "paced,single,flat,half", &[3, 3, 4, 2, 2], 11);
+    check(systems, "paced,single,flat,half", &[3, 3, 4, 2, 2], 13);
 }
 
 #[test]
 fn writing_beside_nats_and_rabbitmq() {
-    check("raftline-native,nats,nats-sync,rabbitmq", "paced,single,flat", &[4, 4, 4], 7);
+    check("raftline-native,nats,nats-sync,rabbitmq", "paced,single,flat", &[4, 4, 4], 8);
 }
 
 #[test]
 fn many_partitions() {
-    check("raftline,raftline-native", "partitions", &[2, 3, 2, 3], 9);
+    check("raftline,raftline-native", "partitions,keyed", &[2, 3, 2, 3, 2, 2], 13);
 }
 
 #[test]

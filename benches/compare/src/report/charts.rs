@@ -35,7 +35,7 @@ pub(super) fn of_comparison(comparison: &Comparison) -> Option<Chart> {
         Case::Flat { .. } | Case::Consume { .. } => {
             Chart::new("Records a second, the turns one after the other", Axis::Seconds, curves(rates))
         }
-        Case::Paced { .. } | Case::Single | Case::Half { .. } => {
+        Case::Paced { .. } | Case::Keyed { .. } | Case::Single | Case::Half { .. } => {
             Chart::new("Latency in milliseconds, by percentile", Axis::Nines, curves(latencies))
         }
     }

@@ -2,7 +2,7 @@
 
 use super::{Block, number};
 use crate::bars::{Bar, Bound, Verdict};
-use crate::cases::{Case, FLAT, PACED, PARTITIONS, Work};
+use crate::cases::{Case, FLAT, KEYED, PACED, PARTITIONS, Work};
 use crate::clusters::BROKERS;
 use crate::limits::Limits;
 use crate::load::{Load, Pace};
@@ -71,7 +71,7 @@ fn figures<'a>(case: Case) -> Vec<Column<'a>> {
     let own: &[Figure] = match case {
         Case::Consume { .. } => &[("MB/s", |turn| Some(turn.megabytes_per_second())), READ_EFFICIENCY],
         Case::Flat { .. } => &[EFFICIENCY, ("a broker CPU-s", Turn::records_per_broker_second), P50, P99],
-        Case::Paced { .. } | Case::Single | Case::Half { .. } => &[
+        Case::Paced { .. } | Case::Keyed { .. } | Case::Single | Case::Half { .. } => &[
             P50,
             P99,
             ("p99.9 ms", |turn| Some(turn.latency.as_ref()?.p999)),
@@ -98,6 +98,9 @@ fn ratios<'a>(case: Case, results: &'a Results) -> Vec<Column<'a>> {
         }
         Case::Paced { partitions } => {
             (&[P50, P99, BROKER_CORES], (partitions != PARTITIONS).then_some((PACED, P50)))
+        }
+        Case::Keyed { partitions } => {
+            (&[P50, P99, BROKER_CORES], (partitions != PARTITIONS).then_some((KEYED, P50)))
         }
         Case::Single | Case::Half { .. } => (&[P50, P99, BROKER_CORES], None),
     };
@@ -126,11 +129,15 @@ fn shares(case: Case, results: &Results) -> Vec<Column<'_>> {
             share("p50 in syncs", Turn::p50, |limits| limits.sync_ms_p50),
             share("p99 in syncs", Turn::p99, |limits| limits.sync_ms_p50),
         ],
+        Case::Keyed { .. } => vec![share("p50 ÷ floor", Turn::p50, |limits| limits.floor.busy_ms)],
         Case::Single => vec![
-            share("p50 ÷ 2 × (sync + 2 round trips)", Turn::p50, Limits::one_record_ms),
+            share("p50 ÷ floor", Turn::p50, |limits| limits.floor.one_record_ms),
             share("records/s ÷ syncs/s", RATE.1, |limits| limits.syncs_per_second),
         ],
         Case::Flat { .. } => vec![
+            share("a broker CPU-s ÷ floor", Turn::records_per_broker_second, |limits| {
+                limits.floor.records_per_cpu_second
+            }),
             share("3 copies ÷ disk", stored, |limits| limits.disk_mb_per_second),
             share("÷ loopback", stored, |limits| limits.loopback_mb_per_second),
             share("÷ memcpy", stored, |limits| limits.memcpy_mb_per_second),
@@ -163,6 +170,10 @@ pub(super) fn limits(results: &Results) -> Block {
         vec![name.into(), cell(results.limit(of)), span(range(results.limits.iter().map(of)))]
     };
     let lines = [
+        line("floor: one record at a time, p50 ms", |limits| limits.floor.one_record_ms),
+        line("floor: CPU µs for such a record", |limits| limits.floor.one_record_cpu_us),
+        line("floor: 15,000 records/s, p50 ms", |limits| limits.floor.busy_ms),
+        line("floor: flat out, records a CPU-second", |limits| limits.floor.records_per_cpu_second),
         line("write and sync of 4 KiB, p50 ms", |limits| limits.sync_ms_p50),
         line("such syncs a second", |limits| limits.syncs_per_second),
         line("write and sync of 8 MiB, MB/s", |limits| limits.disk_mb_per_second),
