@@ -108,7 +108,8 @@ pub struct ProducerConfig {
     ///
     /// A batch that is not full waits longer while its broker has more than 128 unacknowledged batches from this
     /// producer. It then waits until its own partition has no batch in flight. It also waits at least 0.2 ms for each
-    /// unacknowledged batch over 128, up to 250 ms.
+    /// unacknowledged batch over 128, up to 250 ms. From 32 unacknowledged batches, it waits at least twice as long as
+    /// the broker's responses are slower than its fastest one.
     pub linger: Duration,
     /// The limit on the bytes of queued and unacknowledged records. Sending waits at this limit.
     pub in_flight_bytes: usize,
