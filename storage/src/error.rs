@@ -113,7 +113,7 @@ pub enum Damage {
     /// The log ends before the position known to have been fsynced, although none of its bytes is invalid. Data was
     /// zeroed or a segment is missing.
     #[error(
-        "the log ends too early: either the rest of the file was zeroed, or the next segment file is missing"
+        "the log ends too early: the rest of the file was zeroed, or the next segment file or the broker's journal is missing"
     )]
     Missing,
 }

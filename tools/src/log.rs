@@ -82,6 +82,12 @@ pub fn run(common: &GlobalOptions, command: LogCommand) -> anyhow::Result<ExitCo
 fn dump(common: &GlobalOptions, args: &DumpArgs) -> anyhow::Result<ExitCode> {
     let mut out = io::BufWriter::new(io::stdout().lock());
     for place in location::find(&args.dir, args.group.map(GroupId))? {
+        if place.floor.is_none() {
+            output::note(
+                "The newest records may be missing, because the broker's state file and journal were not found. Run \
+                 the command on the broker's complete data directory.",
+            );
+        }
         if args.segments {
             dump_segments(common, &place)?;
         } else {
