@@ -36,7 +36,7 @@ pub use groups::{GroupDescription, GroupPartition};
 pub(crate) use groups::{by_topic, flatten_partitions};
 pub use offsets::OffsetReset;
 pub use schemas::SchemaName;
-pub use tables::NewTable;
+pub use tables::{NewTable, TableKind};
 pub use topics::NewTopic;
 pub(crate) use transactions::{TransactionOwner, TransactionalId};
 

@@ -9,7 +9,7 @@ use crate::consumer::Consumer;
 use crate::error::{Attempt, Attempts, ConnectError};
 use crate::group_consumer::GroupConsumer;
 use crate::producer::Producer;
-use crate::table::Table;
+use crate::table::{RedisTable, Table};
 use crate::transactions::{Pipeline, TransactionConfig, TransactionError, TransactionalProducer};
 use raftline_proto::PROTOCOL_MISMATCH_PREFIX;
 use std::sync::Arc;
@@ -141,6 +141,12 @@ impl Client {
     #[must_use]
     pub fn table(&self, name: impl Into<String>) -> Table {
         Table::new(self.cluster.clone(), name.into())
+    }
+
+    /// Returns a handle to a Redis table, without checking that it exists.
+    #[must_use]
+    pub fn redis_table(&self, name: impl Into<String>) -> RedisTable {
+        RedisTable(self.table(name))
     }
 
     /// Creates an admin client.

@@ -80,7 +80,7 @@ mod wire;
 
 pub use admin::{
     Admin, GroupDescription, GroupPartition, MoveOptions, NewTable, NewTopic, OffsetReset, Removal,
-    SchemaName,
+    SchemaName, TableKind,
 };
 pub use client::Client;
 pub use config::{
@@ -104,8 +104,9 @@ pub use security::{Credentials, TlsConfig};
 pub use start_at::StartAt;
 pub use table::{
     Compare, Consistency, Direction, Election, KeyRange, KeyValue, LeaderWatch, Leadership, Lease, LeaseId,
-    Lock, Operation, OperationResult, Relation, Revision, Scan, ScanOptions, Sequence, Swap, Table,
-    TableError, TableStatus, Txn, TxnOutcome, Watch, WatchEvent,
+    Lock, Operation, OperationResult, RedisTable, RedisTableStatus, RegionSize, RegionStatus, Relation,
+    Revision, Scan, ScanOptions, Sequence, Swap, Table, TableError, TableStatus, Txn, TxnOutcome, Watch,
+    WatchEvent,
 };
 pub use transactions::{
     AbortCause, Pipeline, PipelineBatch, Transaction, TransactionConfig, TransactionError,
@@ -114,6 +115,7 @@ pub use transactions::{
 
 pub use raftline_proto::access::{self, ScramMechanism};
 pub use raftline_proto::ids::{NodeId, Offset, PartitionIndex, SchemaId, Term};
+pub use raftline_proto::resp::reply::RedisReply;
 pub use raftline_proto::time::Timestamp;
 pub use wire::Pinning;
 

@@ -22,6 +22,9 @@ pub mod machine_calls {
         /// Whether `request` is a `TransactionCall` instead of a table's request. Since feature level 12.
         #[prost(bool, tag = "4")]
         pub is_transactional: bool,
+        /// Whether `request` is a `redis.RegionRequest`. Since feature level 14.
+        #[prost(bool, tag = "5")]
+        pub is_redis: bool,
     }
 }
 /// A request to a transaction coordinator, or a marker for a partition's leader.
@@ -208,7 +211,7 @@ pub struct CoordinateRequest {
     pub cluster_name: ::prost::alloc::string::String,
     #[prost(
         oneof = "coordinate_request::Command",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22"
     )]
     pub command: ::core::option::Option<coordinate_request::Command>,
 }
@@ -259,7 +262,23 @@ pub mod coordinate_request {
         /// User, ACL and quota records, encoded as in a log entry. Since feature level 10.
         #[prost(bytes, tag = "21")]
         ChangeAccess(::prost::bytes::Bytes),
+        /// Since feature level 14.
+        #[prost(message, tag = "22")]
+        SplitRegion(super::SplitRegion),
     }
+}
+/// Begins or commits the split of a sharded table's region.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SplitRegion {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub id: ::prost::bytes::Bytes,
+    /// The first slot of the new region.
+    #[prost(uint32, tag = "3")]
+    pub slot: u32,
+    #[prost(bool, tag = "4")]
+    pub commits: bool,
 }
 /// Registers a broker's addresses.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -5,7 +5,7 @@
 //! generated services.
 //!
 //! In reading order: [`ids`], [`time`], [`limits`], [`cursor`], [`entry`], [`metadata`], [`access`], [`payload`],
-//! [`command`], [`producers`], [`transactions`], [`batch`], `api`, `peer`.
+//! [`command`], [`producers`], [`transactions`], [`batch`], [`resp`], `api`, `peer`.
 #![cfg_attr(not(feature = "std"), no_std)]
 #![forbid(unsafe_code)]
 
@@ -22,6 +22,7 @@ pub mod limits;
 pub mod metadata;
 pub mod payload;
 pub mod producers;
+pub mod resp;
 pub mod snapshot;
 pub mod transactions;
 
@@ -91,4 +92,11 @@ pub mod v3electionpb {
 #[allow(clippy::pedantic, clippy::all)]
 pub mod table {
     include!("../generated/table.rs");
+}
+
+/// The messages and the gRPC service of Redis tables, generated from `proto/redis.proto`.
+#[cfg(feature = "tables")]
+#[allow(clippy::pedantic, clippy::all)]
+pub mod redis {
+    include!("../generated/redis.rs");
 }

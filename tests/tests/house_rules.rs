@@ -10,7 +10,7 @@ use raftline_tests::mutations;
 use toml::Table;
 
 /// Each crate's folder and layer. A crate may depend only on crates of lower layers.
-const LAYERS: [(&str, u8); 26] = [
+const LAYERS: [(&str, u8); 27] = [
     ("proto/model", 0),
     ("broker/schemas", 0),
     ("proto", 1),
@@ -33,6 +33,7 @@ const LAYERS: [(&str, u8); 26] = [
     ("broker/api-grpc", 10),
     ("broker/api-http", 10),
     ("broker/api-kafka", 10),
+    ("broker/api-redis", 10),
     ("broker/node", 11),
     ("tools", 12),
     ("tests", 13),
@@ -88,6 +89,7 @@ const MODULE_LAYERS: [ModuleLayers; 2] = [
             ("runtime", &["machine"]),
             ("consumer_groups", &["machine"]),
             ("tables", &["machine"]),
+            ("redis", &["machine", "tables"]),
             ("transactions", &["machine"]),
         ],
         shared: &["fields", "limits"],

@@ -5,6 +5,7 @@
 //! benchmark sends as fast as the cluster accepts, and latency is mostly queueing.
 //!
 //! This file has the options. [`load`] paces the records for [`produce`] and [`e2e`], and [`consume`] measures reading.
+//! `table` measures a key-value table.
 //! [`disk`] measures fsync latency, and `costs` measures resource usage. [`report`], [`latency_log`] and `html` write
 //! the results.
 
@@ -17,6 +18,7 @@ pub mod latency_log;
 pub mod load;
 pub mod produce;
 pub mod report;
+mod table;
 mod timer;
 
 use self::disk::DiskRate;
@@ -38,6 +40,8 @@ pub enum BenchCommand {
     Consume(consume::ConsumeBenchArgs),
     /// Measure end-to-end latency from producer to consumer.
     E2e(LoadArgs),
+    /// Measure the reads and writes of an etcd or Redis table.
+    Table(table::TableBenchArgs),
 }
 
 /// The options that define the load: its records, rate and duration.
@@ -179,6 +183,7 @@ pub async fn run(common: &GlobalOptions, command: BenchCommand) -> anyhow::Resul
         BenchCommand::Produce(args) => produce::run(common, &args).await,
         BenchCommand::Consume(args) => consume::run(common, &args).await,
         BenchCommand::E2e(args) => e2e::run(common, args).await,
+        BenchCommand::Table(args) => Box::pin(table::run(common, args)).await,
     }
 }
 

@@ -24,8 +24,8 @@ pub struct DevArgs {
     /// Directory in which to keep data and logs between runs [default: a temporary directory].
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
-    /// Kafka port of the first broker; add 100 for gRPC, 200 for HTTP, 300 for etcd's API and 1 for each further
-    /// broker. 0 picks free ports.
+    /// Kafka port of the first broker; add 100 for gRPC, 200 for HTTP, 300 for etcd's API, 400 for Redis and 1 for
+    /// each further broker. 0 picks free ports.
     #[arg(long, value_name = "PORT", default_value_t = 9092, value_parser = clap::value_parser!(u32).range(..=65_000))]
     port: u32,
     /// Seconds to wait before restarting a broker that has exited.
@@ -36,8 +36,8 @@ pub struct DevArgs {
     flags: Vec<String>,
 }
 
-/// A broker's Kafka, gRPC, HTTP and etcd addresses.
-type Listeners = [String; 4];
+/// A broker's Kafka, gRPC, HTTP, etcd and Redis addresses.
+type Listeners = [String; 5];
 
 /// Runs the cluster until a signal stops it.
 ///
@@ -47,8 +47,9 @@ pub async fn run(common: &GlobalOptions, args: DevArgs) -> anyhow::Result<()> {
     let (mut stops, mut hangup) = (StopSignals::new()?, signal(SignalKind::hangup())?);
     let addresses =
         (0..args.nodes).map(|index| listeners(args.port, index)).collect::<anyhow::Result<Vec<_>>>()?;
-    let nodes = addresses.iter().map(|[kafka, grpc, http, etcd]| {
-        let own = ["--dev", "--kafka", kafka, "--http", http, "--etcd", etcd].map(str::to_owned);
+    let nodes = addresses.iter().map(|[kafka, grpc, http, etcd, redis]| {
+        let own =
+            ["--dev", "--kafka", kafka, "--http", http, "--etcd", etcd, "--redis", redis].map(str::to_owned);
         (grpc.clone(), [&own[..], &args.flags].concat())
     });
     let mut processes = Processes::start_at("dev", args.data_dir.clone(), nodes.collect())?;
@@ -66,9 +67,9 @@ pub async fn run(common: &GlobalOptions, args: DevArgs) -> anyhow::Result<()> {
 
 fn listeners(port: u32, index: u32) -> anyhow::Result<Listeners> {
     if port == 0 {
-        return free_addresses(4)?.try_into().ok().context("cannot find free ports");
+        return free_addresses(5)?.try_into().ok().context("cannot find free ports");
     }
-    let addresses = [0, 100, 200, 300].map(|above| format!("127.0.0.1:{}", port + above + index));
+    let addresses = [0, 100, 200, 300, 400].map(|above| format!("127.0.0.1:{}", port + above + index));
     for address in &addresses {
         // Check that the port is free, or another cluster on it would be mistaken for this one.
         std::net::TcpListener::bind(address).with_context(|| {
@@ -84,7 +85,7 @@ fn print_banner(
     processes: &mut Processes,
     addresses: &[Listeners],
 ) -> anyhow::Result<()> {
-    let described = (1..).zip(addresses).map(|(node, [kafka, grpc, http, etcd])| {
+    let described = (1..).zip(addresses).map(|(node, [kafka, grpc, http, etcd, redis])| {
         let pid = processes.pid(node);
         let row = vec![
             node.to_string(),
@@ -92,9 +93,10 @@ fn print_banner(
             grpc.clone(),
             format!("http://{http}"),
             etcd.clone(),
+            redis.clone(),
             crate::output::node(pid),
         ];
-        (row, json!({ "node": node, "kafka": kafka, "grpc": grpc, "http": http, "etcd": etcd, "pid": pid }))
+        (row, json!({ "node": node, "kafka": kafka, "grpc": grpc, "http": http, "etcd": etcd, "redis": redis, "pid": pid }))
     });
     let (rows, nodes): (Vec<_>, Vec<_>) = described.unzip();
     let (brokers, folder) = (processes.addresses().join(","), processes.folder().display().to_string());
@@ -103,7 +105,7 @@ fn print_banner(
          Try next, in another terminal:\n  export RAFTLINE_BROKERS={brokers}\n  seq 1000 | raftline produce events\n  \
          raftline cluster health --watch\n\nEach HTTP address has a console for your browser at /console.\n\
          A broker that you kill comes back after {} s. Ctrl-C stops all{}.\n",
-        table(&[">NODE", "KAFKA", "GRPC", "HTTP", "ETCD", ">PID"], &rows),
+        table(&[">NODE", "KAFKA", "GRPC", "HTTP", "ETCD", "REDIS", ">PID"], &rows),
         args.restart_after,
         if args.data_dir.is_some() { "" } else { ", and removes the data" }
     );

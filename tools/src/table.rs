@@ -1,6 +1,9 @@
 //! `raftline table`: creates, lists and describes tables. The submodules read and write their keys.
 
 mod reads;
+mod redis_keys;
+mod redis_watch;
+mod regions;
 mod selection;
 mod writes;
 
@@ -13,8 +16,9 @@ use crate::topic::parse_config;
 use anyhow::ensure;
 use clap::{Args, Subcommand};
 use raftline_client::descriptions::TopicInfo;
-use raftline_client::{ErrorCode, KeyRange, NewTable, NodeId};
+use raftline_client::{ErrorCode, KeyRange, NewTable, NodeId, TableError, TableKind};
 use serde_json::json;
+use std::collections::BTreeSet;
 
 /// The subcommands of `raftline table`.
 #[derive(Debug, Subcommand)]
@@ -22,11 +26,12 @@ pub enum TableCommand {
     /// Create a table.
     #[command(after_help = "Examples:\n  \
         raftline table create settings\n  \
-        raftline table create sessions --quota 4GiB --replication 3")]
+        raftline table create sessions --quota 4GiB --replication 3\n  \
+        raftline table create redis --sharded --regions 3")]
     Create(CreateTableArgs),
     /// List tables.
     List,
-    /// Show a table's revision, size and replicas.
+    /// Show a table's size and replicas, and its revision or its regions.
     Describe {
         /// Table name.
         table: String,
@@ -57,6 +62,12 @@ pub enum TableCommand {
         raftline table watch settings --prefix limits/\n  \
         raftline table watch settings owner --revision 2 --limit 1")]
     Watch(reads::WatchArgs),
+    /// Split a region of a sharded table in two, while it serves clients.
+    #[command(after_help = "Examples:\n  \
+        raftline table split redis\n  \
+        raftline table split redis --region 2\n  \
+        raftline table split redis --at 4096 --no-wait")]
+    Split(regions::SplitArgs),
 }
 
 /// The options of `raftline table create`.
@@ -64,10 +75,22 @@ pub enum TableCommand {
 pub struct CreateTableArgs {
     /// Letters, digits, `.`, `_` and `-`; at most 249.
     table: String,
+    /// Create a table for Redis' protocol instead of etcd's API.
+    #[arg(long)]
+    redis: bool,
+    /// Create a Redis table that is divided into regions, and that appears as a Redis Cluster.
+    #[arg(long)]
+    sharded: bool,
+    /// Initial number of regions.
+    #[arg(long, value_name = "N", default_value_t = 1, requires = "sharded", value_parser = clap::value_parser!(u32).range(1..=128))]
+    regions: u32,
+    /// Size above which a region splits by itself [default: 256MiB].
+    #[arg(long, value_name = "SIZE", requires = "sharded", value_parser = parse_size)]
+    region_size: Option<u64>,
     /// Replication factor [default: the cluster's].
     #[arg(long, short, value_name = "R", value_parser = clap::value_parser!(u32).range(1..))]
     replication: Option<u32>,
-    /// Largest size of the table, which every replica holds in memory [default: 1GiB].
+    /// Largest size of the table or of each region, which every replica holds in memory [default: 1GiB].
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     quota: Option<u64>,
     /// Set a config of the table's topic (see `raftline topic configs`). May be repeated.
@@ -86,30 +109,69 @@ pub async fn run(common: &GlobalOptions, command: TableCommand) -> anyhow::Resul
     match command {
         TableCommand::Create(args) => bounded(common, Box::pin(create(common, args))).await,
         TableCommand::List => bounded(common, Box::pin(list(common))).await,
-        TableCommand::Describe { table } => bounded(common, Box::pin(describe(common, &table))).await,
-        TableCommand::Get(args) => bounded(common, Box::pin(reads::get(common, args))).await,
+        TableCommand::Describe { table } => {
+            bounded(common, either(describe(common, &table), regions::describe(common, &table))).await
+        }
+        TableCommand::Get(args) => {
+            bounded(common, either(reads::get(common, args.clone()), redis_keys::get(common, args))).await
+        }
         // A write ends by its request's timeout, whose error says whether the write may have taken effect.
-        TableCommand::Put(args) => Box::pin(writes::put(common, args)).await,
-        TableCommand::Delete(args) => Box::pin(writes::delete(common, args)).await,
-        TableCommand::Scan(args) => Box::pin(reads::scan(common, args)).await,
-        TableCommand::Watch(args) => Box::pin(reads::watch(common, args)).await,
+        TableCommand::Put(mut args) => {
+            let value = args.take_value().await?;
+            either(writes::put(common, &args, value.clone()), redis_keys::put(common, &args, value)).await
+        }
+        TableCommand::Delete(args) => {
+            either(writes::delete(common, args.clone()), redis_keys::delete(common, args)).await
+        }
+        TableCommand::Scan(args) => {
+            either(reads::scan(common, args.clone()), redis_keys::scan(common, args)).await
+        }
+        TableCommand::Watch(args) => {
+            either(reads::watch(common, args.clone()), redis_watch::watch(common, args)).await
+        }
+        TableCommand::Split(args) => Box::pin(regions::split(common, args)).await,
+    }
+}
+
+/// Runs the form of a command for etcd tables, and then the form for Redis tables if the table is not of the first kind.
+fn either(
+    etcd: impl Future<Output = anyhow::Result<()>>,
+    redis: impl Future<Output = anyhow::Result<()>>,
+) -> impl Future<Output = anyhow::Result<()>> {
+    let (etcd, redis) = (Box::pin(etcd), Box::pin(redis));
+    async move {
+        match etcd.await {
+            Err(error) if matches!(error.downcast_ref(), Some(TableError::NotATable { .. })) => redis.await,
+            result => result,
+        }
     }
 }
 
 async fn create(common: &GlobalOptions, args: CreateTableArgs) -> anyhow::Result<()> {
-    let CreateTableArgs { table: name, replication, quota, configs, if_not_exists } = args;
+    let CreateTableArgs {
+        table: name, regions, region_size, replication, quota, configs, if_not_exists, ..
+    } = args;
+    let kind = match (args.sharded, args.redis) {
+        (true, _) => TableKind::ShardedRedis { regions },
+        (false, true) => TableKind::Redis,
+        (false, false) => TableKind::Etcd,
+    };
+    let region_size = region_size.map(|bytes| ("raftline.table.region.bytes".to_owned(), bytes.to_string()));
     let table = NewTable::new(&name)
+        .kind(kind)
         .replication(replication.unwrap_or(0))
         .quota_bytes(quota)
-        .configs(configs.into_iter().collect());
+        .configs(configs.into_iter().chain(region_size).collect());
     let client = common.client().await?;
     match client.admin().create_table(&table).await {
         Ok(()) => {
             common.print(&format!("Created table {name}\n"), &json!({ "table": name, "created": true }))
         }
         Err(error) if if_not_exists && error.code() == Some(ErrorCode::TopicExists) => {
-            // This fails if the name belongs to an ordinary topic.
-            client.table(&name).status().await?;
+            let topics = client.admin().overview(vec![name.clone()]).await?.topics;
+            if topics.first().and_then(TableKind::of).map(TableKind::name) != Some(kind.name()) {
+                return Err(TableError::NotATable { table: name }.into());
+            }
             common
                 .print(&format!("Table {name} already exists\n"), &json!({ "table": name, "created": false }))
         }
@@ -124,14 +186,30 @@ async fn list(common: &GlobalOptions) -> anyhow::Result<()> {
         ensure_formed(&admin.cluster(Vec::new()).await?)?;
     }
     let described = tables.iter().map(|topic| {
-        let leader = topic.partitions.first().and_then(|partition| partition.leader_node);
+        let (kind, regions) = (TableKind::of(topic).unwrap_or_default().name(), topic.partitions.len());
+        let leader =
+            topic.partitions.first().filter(|_| regions == 1).and_then(|partition| partition.leader_node);
         let (replicas, in_sync) = replicas(topic);
-        let row =
-            vec![topic.name.clone(), output::node(leader), output::nodes(&replicas), output::nodes(&in_sync)];
-        (row, json!({ "table": topic.name, "leader": leader, "replicas": replicas, "in_sync": in_sync }))
+        let row = vec![
+            topic.name.clone(),
+            if regions == 1 { output::node(leader) } else { format!("{regions} regions") },
+            output::nodes(&replicas),
+            output::nodes(&in_sync),
+            kind.to_owned(),
+        ];
+        let document = json!({
+            "table": topic.name,
+            "kind": kind,
+            "regions": regions,
+            "leader": leader,
+            "replicas": replicas,
+            "in_sync": in_sync,
+        });
+        (row, document)
     });
     let (rows, documents): (Vec<_>, Vec<_>) = described.unzip();
-    common.print(&output::table(&["TABLE", ">LEADER", "REPLICAS", "IN SYNC"], &rows), &documents.into())
+    common
+        .print(&output::table(&["TABLE", ">LEADER", "REPLICAS", "IN SYNC", "KIND"], &rows), &documents.into())
 }
 
 async fn describe(common: &GlobalOptions, name: &str) -> anyhow::Result<()> {
@@ -164,10 +242,16 @@ async fn describe(common: &GlobalOptions, name: &str) -> anyhow::Result<()> {
     common.print(&lines.map(|(label, value)| format!("{label:10}{value}\n")).concat(), &document)
 }
 
-/// Returns the brokers that hold a table, and those of them that are in sync.
+/// Returns the brokers that hold a part of a table, and those of them whose replicas are all in sync.
 fn replicas(topic: &TopicInfo) -> (Vec<u32>, Vec<u32>) {
-    let partition = topic.partitions.first();
-    partition.map(|partition| (destination(partition), partition.in_sync.clone())).unwrap_or_default()
+    if let [partition] = &topic.partitions[..] {
+        return (destination(partition), partition.in_sync.clone());
+    }
+    let all: BTreeSet<u32> = topic.partitions.iter().flat_map(destination).collect();
+    let is_in_sync = |node: &u32| {
+        topic.partitions.iter().all(|it| it.in_sync.contains(node) || !destination(it).contains(node))
+    };
+    (all.iter().copied().collect(), all.into_iter().filter(is_in_sync).collect())
 }
 
 fn parse_size(text: &str) -> anyhow::Result<u64> {

@@ -16,6 +16,7 @@ mod tables {
     mod keys;
     mod lock_command;
     mod locks;
+    mod redis;
 }
 
 use common::Broker;

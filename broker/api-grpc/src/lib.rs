@@ -3,8 +3,8 @@
 //!
 //! In reading order: this file (shared helpers), `middleware` (the checks before every request), `login`,
 //! `permissions`, `errors`, `produce`, `fetch` with `fetch_body`, `metadata`, `admin` (controller commands), `groups`
-//! (consumer groups), `transactions` with `transaction_admin`, `schemas`, `access`, `status`, `health`, and `etcd` (etcd's
-//! API, for tables). `service` maps each gRPC method to its handler.
+//! (consumer groups), `transactions` with `transaction_admin`, `schemas`, `access`, `status`, `health`, `etcd` (etcd's
+//! API, for tables) and `redis` (Redis tables). `service` maps each gRPC method to its handler.
 
 mod access;
 mod admin;
@@ -26,6 +26,7 @@ pub mod middleware;
 pub mod peer_frames;
 mod permissions;
 mod produce;
+pub mod redis;
 mod schemas;
 mod service;
 mod status;

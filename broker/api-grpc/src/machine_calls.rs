@@ -26,13 +26,14 @@ pub(crate) fn replies(
             if let Err(why) = broker.identity.check_cluster(&batch.cluster_name) {
                 return Poll::Ready(Some(Err(Status::failed_precondition(why))));
             }
-            for Call { id, group, request, is_transactional } in batch.calls {
-                let answering = match is_transactional {
-                    true => Arc::clone(&broker.transactions)
-                        .answer_forwarded(GroupId(group), request)
-                        .boxed()
-                        .left_future(),
-                    false => broker.tables.answer_forwarded(GroupId(group), request).right_future(),
+            for Call { id, group, request, is_transactional, is_redis } in batch.calls {
+                let group = GroupId(group);
+                let answering = if is_transactional {
+                    Arc::clone(&broker.transactions).answer_forwarded(group, request).boxed().left_future()
+                } else if is_redis {
+                    broker.tables.answer_for_region(group, request).boxed().left_future()
+                } else {
+                    broker.tables.answer_forwarded(group, request).right_future()
                 };
                 pending.push(answering.map(move |answer| Reply { id, answer }));
             }

@@ -2,9 +2,9 @@
 //! checks the permission that the method requires, and reserves memory for the body.
 
 use super::errors;
-use super::etcd;
 use super::fetch_body::with_own_body;
 use super::message_reader::{MessageReader, ReaderExtension, ReceivedMessage};
+use super::{etcd, redis};
 use crate::limits::AUTHORIZED_REQUEST_BYTES_MAX;
 use http_body_util::Full;
 use raftline_config::security::AclMode;
@@ -49,6 +49,11 @@ impl<S> GatedService<S> {
     /// Wraps a service of etcd's API.
     pub(crate) fn for_tables(service: S, broker: Arc<Broker>) -> Self {
         Self { methods: &etcd::METHODS, ..Self::for_clients(service, broker) }
+    }
+
+    /// Wraps the service for Redis tables.
+    pub(crate) fn for_redis(service: S, broker: Arc<Broker>) -> Self {
+        Self { methods: &redis::METHODS, ..Self::for_clients(service, broker) }
     }
 
     /// Wraps a service that other brokers call.
@@ -175,6 +180,8 @@ async fn budget_body(
     let needs_decoding_to_authorize = broker.security.config.acls == AclMode::Enforce && right == ByName;
     let bytes_max = if is_of_tables {
         REQUEST_BYTES_MAX
+    } else if context.api == redis::EXECUTE {
+        redis::REQUEST_BYTES_MAX
     } else if needs_decoding_to_authorize && !is_stream {
         AUTHORIZED_REQUEST_BYTES_MAX
     } else {

@@ -191,10 +191,29 @@ pub const KEYS: &[Key] = &[
         "etcd",
         "Key-value table that the etcd listener serves. It is created on first use",
     ),
+    Key {
+        dev_default: Some("127.0.0.1:9492"),
+        ..unset(
+            "redis",
+            "[SCHEME://]HOST:PORT",
+            "Listener for Redis clients, such as redis-cli; port 0 picks a free port [default: none]",
+        )
+    },
+    unset(
+        "advertise-redis",
+        "HOST:PORT",
+        "Address to which Redis Cluster clients are redirected [default: the listener's address]",
+    ),
+    one(
+        "redis-table",
+        "NAME",
+        "redis",
+        "Key-value table that the Redis listener serves. It is created on first use",
+    ),
     unset(
         "table-memory",
         "SIZE",
-        "Total memory for the key-value tables (etcd API) on this broker [default: half of the machine's memory]",
+        "Total memory for the key-value tables (etcd and Redis) on this broker [default: half of the machine's memory]",
     ),
     unset(
         "rack",

@@ -30,7 +30,7 @@ pub use kafka_settings::TopicConfigDefaults;
 pub use keys::{Arity, KEYS, Key};
 pub use listeners::KafkaListener;
 pub use sources::{Origin, Values, command};
-pub use table_options::{EtcdListener, TablesConfig};
+pub use table_options::{TableListener, TablesConfig};
 
 /// A broker's validated configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -258,7 +258,7 @@ fn resolve(values: &Values, cores: usize) -> Result<Config, ConfigError> {
     let kafka = reader.kafka()?;
     let http = reader.listener("http")?.map(|(_, address)| address);
     let tables = reader.tables()?;
-    reader.check_ports_differ(&grpc, &kafka, http.as_deref(), tables.etcd.as_ref())?;
+    reader.check_ports_differ(&grpc, &kafka, http.as_deref(), &tables)?;
     let advertise_http = reader.advertise_http(http.as_deref())?;
     let peers = match peers {
         Some(peers) => peers,
@@ -267,7 +267,7 @@ fn resolve(values: &Values, cores: usize) -> Result<Config, ConfigError> {
     };
     let default_shards = u64::try_from(if cores <= 2 { 1 } else { cores }).unwrap_or(1);
     let replication_max = u64::try_from(REPLICAS_MAX.min(VOTERS_MAX)).unwrap_or(1);
-    let security = reader.security(&kafka, tables.etcd.as_ref())?;
+    let security = reader.security(&kafka, &tables)?;
     Ok(Config {
         dev,
         node,

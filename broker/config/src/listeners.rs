@@ -3,7 +3,7 @@
 //! As with Kafka's `advertised.listeners`, a client receives each broker's address for the listener name through which
 //! it connected. For example, one name can serve a container network and another the outside.
 
-use super::{ConfigError, EtcdListener, Reader, host_port, is_wildcard};
+use super::{ConfigError, Reader, TablesConfig, host_port, is_wildcard};
 use crate::security::ListenerSecurity;
 use crate::security_options::SCHEMES;
 use raftline_proto::limits::KAFKA_LISTENERS_MAX;
@@ -62,12 +62,12 @@ impl Reader<'_> {
         grpc: &str,
         kafka: &[KafkaListener],
         http: Option<&str>,
-        etcd: Option<&EtcdListener>,
+        tables: &TablesConfig,
     ) -> Result<(), ConfigError> {
         let mut taken = vec![("grpc", grpc)];
-        let etcd = etcd.filter(|it| !it.is_implied).map(|it| ("etcd", &*it.bind));
+        let tables = tables.listeners().filter(|(_, it)| !it.is_implied).map(|(key, it)| (key, &*it.bind));
         let kafka = kafka.iter().map(|it| ("kafka", &*it.bind));
-        for (key, address) in kafka.chain(http.map(|it| ("http", it))).chain(etcd) {
+        for (key, address) in kafka.chain(http.map(|it| ("http", it))).chain(tables) {
             if let Some((other, at)) = taken.iter().find(|(_, at)| covers(at, address) || covers(address, at))
             {
                 return Err(self.invalid(
@@ -157,7 +157,7 @@ fn named(text: &str) -> Result<ListenerAddress, String> {
         return Err("a listener's name of 1 to 64 letters, digits, dots, underscores or dashes".to_owned());
     }
     let name = name.map(str::to_ascii_uppercase);
-    if let Some(taken @ ("GRPC" | "HTTP" | "BROKERS" | "ETCD-V3")) = name.as_deref() {
+    if let Some(taken @ ("GRPC" | "HTTP" | "BROKERS" | "ETCD-V3" | "REDIS-RESP")) = name.as_deref() {
         return Err(format!(
             "a different listener name, because {taken} is reserved for a listener that does not use the Kafka \
              protocol"

@@ -1,7 +1,7 @@
 //! The configuration options for TLS, authentication, ACLs and connection limits. No option holds a secret; secrets are
 //! kept in files.
 
-use super::{ConfigError, EtcdListener, KafkaListener, Reader, host_port, ranged};
+use super::{ConfigError, KafkaListener, Reader, TablesConfig, host_port, ranged};
 use crate::security::{
     AclMode, ConnectionLimits, ListenerSecurity, OAuthConfig, PeerTls, SecurityConfig, TlsFiles, TlsMode,
     is_loopback,
@@ -15,7 +15,7 @@ pub(crate) const SCHEMES: &str =
     "tls, mtls, sasl, sasl+tls or sasl+mtls, each with or without the prefix optional+";
 
 impl Reader<'_> {
-    /// Reads the `[SCHEME://]HOST:PORT` of the gRPC, HTTP or etcd listener.
+    /// Reads the `[SCHEME://]HOST:PORT` of the gRPC, HTTP, etcd or Redis listener.
     pub(crate) fn listener(
         &self,
         key: &'static str,
@@ -23,6 +23,7 @@ impl Reader<'_> {
         let port = match key {
             "http" => 9292,
             "etcd" => 2379,
+            "redis" => 6379,
             _ => 9192,
         };
         self.optional(
@@ -38,7 +39,7 @@ impl Reader<'_> {
     pub(crate) fn security(
         &self,
         kafka: &[KafkaListener],
-        etcd: Option<&EtcdListener>,
+        tables: &TablesConfig,
     ) -> Result<SecurityConfig, ConfigError> {
         let (grpc, http) =
             (self.listener("grpc")?.unwrap_or_default().0, self.listener("http")?.unwrap_or_default().0);
@@ -46,7 +47,7 @@ impl Reader<'_> {
             .iter()
             .map(|listener| listener.security)
             .chain([grpc, http])
-            .chain(etcd.map(|it| it.security))
+            .chain(tables.listeners().map(|(_, it)| it.security))
             .collect();
         let peers = self.choice(
             "peer-tls",
@@ -203,11 +204,11 @@ impl Reader<'_> {
         let one = |text: &str| {
             let (name, number) = text.split_once('=').unwrap_or(("", text));
             let name = name.to_ascii_uppercase();
-            let is_known = ["", "GRPC", "HTTP", "ETCD-V3"].contains(&&*name)
+            let is_known = ["", "GRPC", "HTTP", "ETCD-V3", "REDIS-RESP"].contains(&&*name)
                 || kafka.iter().any(|listener| listener.name == name);
             is_known.then_some(name).zip(ranged(number, 1, u32::MAX.into()))
         };
-        let expected = "a positive number, or LISTENER=NUMBER where LISTENER is GRPC, HTTP, ETCD-V3 or \
+        let expected = "a positive number, or LISTENER=NUMBER where LISTENER is GRPC, HTTP, ETCD-V3, REDIS-RESP or \
              the name of a --kafka listener";
         self.texts(key).map(one).collect::<Option<_>>().ok_or_else(|| self.invalid(key, expected))
     }

@@ -13,7 +13,7 @@ use raftline_security::tls::{Duplex, read_ahead, without_prefix};
 use raftline_security::tokio_rustls::LazyConfigAcceptor;
 use raftline_services::admission::connections::{ConnectionPermit, CountFrom};
 use raftline_services::broker::Broker;
-use raftline_services::request::{ETCD, GRPC, HTTP, RequestContext};
+use raftline_services::request::{ETCD, GRPC, HTTP, REDIS, RequestContext};
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -245,8 +245,8 @@ fn client_certificate_policy(policy: ListenerSecurity, listener: &str) -> Client
     match policy.tls {
         TlsMode::Mutual if !policy.is_optional => ClientCertificate::Required,
         TlsMode::Mutual => ClientCertificate::Asked,
-        // A broker has only one gRPC, one HTTP and one etcd listener, so these accept a certificate instead of a login.
-        _ if policy.sasl && [GRPC, HTTP, ETCD].contains(&listener) => ClientCertificate::Asked,
+        // A broker has only one listener for each API but Kafka's, so these accept a certificate instead of a login.
+        _ if policy.sasl && [GRPC, HTTP, ETCD, REDIS].contains(&listener) => ClientCertificate::Asked,
         _ => ClientCertificate::NotAsked,
     }
 }

@@ -87,6 +87,9 @@ pub trait Machine: State {
     /// were loaded or applied, and after the state was cleared.
     fn state_changed(&mut self, _outputs: &mut Outputs<Self>) {}
 
+    /// Reports whether the wall clock can be trusted. Called before requests are handled, and before each tick.
+    fn note_clock(&mut self, _now: Now, _expiry: Expiry) {}
+
     /// Handles the deadlines that have passed. Called on followers too.
     fn tick(&mut self, now: Now, expiry: Expiry, outputs: &mut Outputs<Self>);
 

@@ -221,11 +221,18 @@ impl<M: Machine> Runtime<M> {
             self.serve_applied_reads(now, actions);
         }
         self.retry_calls(now, actions);
-        let jumped = self.clock.jumped(now);
+        let expiry = self.check_clock(now, clock_is_doubted);
         if is_due(self.machine.next_deadline()) {
-            let expiry = if jumped || clock_is_doubted { Expiry::Paused } else { Expiry::Allowed };
             self.with_machine(now, actions, |machine, outputs| machine.tick(now, expiry, outputs));
         }
+    }
+
+    /// Decides whether data may expire now, and reports that to the state machine. Call it before handling requests.
+    pub fn check_clock(&mut self, now: Now, clock_is_doubted: bool) -> Expiry {
+        let expiry =
+            if self.clock.jumped(now) || clock_is_doubted { Expiry::Paused } else { Expiry::Allowed };
+        self.machine.note_clock(now, expiry);
+        expiry
     }
 
     /// Returns the time at which [`Runtime::tick`] must be called, or `None` if no deadline is pending.

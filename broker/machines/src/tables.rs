@@ -16,7 +16,7 @@ mod entry;
 mod execution;
 mod leader;
 mod lease_clock;
-mod memory;
+pub(crate) mod memory;
 mod polls;
 mod ranges;
 mod record;

@@ -22,7 +22,7 @@ pub fn banner_printer(config: &Config) -> impl FnOnce(&Ready) + Send + 'static {
 const GRPC_DEFAULT: &str = "127.0.0.1:9192";
 
 fn text(data_dir: &str, ready: &Ready, makes_topics: bool, security: &SecurityConfig) -> String {
-    let Ready { grpc, kafka, http, etcd } = ready;
+    let Ready { grpc, kafka, http, etcd, redis } = ready;
     let mut text = format!(
         "\nraftlined {} is ready: one broker for development, data in {data_dir}\n\n",
         env!("CARGO_PKG_VERSION")
@@ -34,6 +34,9 @@ fn text(data_dir: &str, ready: &Ready, makes_topics: bool, security: &SecurityCo
     let _ = writeln!(text, "  raftline (gRPC)   {grpc}");
     if let Some(etcd) = etcd {
         let _ = writeln!(text, "  etcd clients      {etcd}");
+    }
+    if let Some(redis) = redis {
+        let _ = writeln!(text, "  Redis clients     {redis}");
     }
     if let Some(http) = http {
         let scheme = if security.http.needs_tls() { "https" } else { "http" };
@@ -76,6 +79,7 @@ mod tests {
             kafka: vec![("PLAINTEXT".to_owned(), "127.0.0.1:9092".to_owned())],
             http: None,
             etcd: None,
+            redis: None,
         };
         let usual = text("d", &ready("127.0.0.1:9192"), true, &<_>::default());
         assert!(usual.contains("kcat -b 127.0.0.1:9092") && !usual.contains("--brokers"), "{usual}");

@@ -20,7 +20,7 @@ use raftline_services::cluster::NewTopicDefaults;
 use raftline_services::connection_slots::ListenerSlots;
 use raftline_services::local_node::LocalNode;
 use raftline_services::registration::{self, Addresses};
-use raftline_services::request::{ETCD, GRPC, HTTP};
+use raftline_services::request::{ETCD, GRPC, HTTP, REDIS};
 use raftline_services::tables::TableOptions;
 use raftline_shard::config::{ShardConfig, Timings, TopicDefaults};
 use raftline_storage::RealDisk;
@@ -38,7 +38,9 @@ mod readmission;
 mod tasks;
 
 pub use error::ServeError;
-pub use listeners::{ADDRESS_FILE, ETCD_ADDRESS_FILE, HTTP_ADDRESS_FILE, KAFKA_ADDRESS_FILE};
+pub use listeners::{
+    ADDRESS_FILE, ETCD_ADDRESS_FILE, HTTP_ADDRESS_FILE, KAFKA_ADDRESS_FILE, REDIS_ADDRESS_FILE,
+};
 use listeners::{listen, remove_addresses, write_address};
 
 /// The advertised addresses of a broker that is ready for clients.
@@ -52,6 +54,8 @@ pub struct Ready {
     pub http: Option<String>,
     /// The URL of the etcd listener, if there is one.
     pub etcd: Option<String>,
+    /// The address of the Redis listener, if there is one.
+    pub redis: Option<String>,
 }
 
 /// Runs a broker until it is asked to stop.
@@ -330,7 +334,7 @@ async fn run(
             () = asked.graceful.cancelled() => return Ok(()),
         }
     }
-    let options = service_options(config, own.security, gate, told.etcd.clone());
+    let options = service_options(config, own.security, gate, &told);
     let broker =
         Arc::new(Broker::new(local_node(own, peers, engine, &stop), options, asked.graceful.clone()));
     let bound = listeners.bound;
@@ -389,7 +393,7 @@ fn service_options(
     config: &Config,
     security: &Arc<Security>,
     gate: Option<Arc<dyn Gate>>,
-    etcd_url: Option<String>,
+    addresses: &Ready,
 ) -> ServiceOptions {
     let connections = connection_limits(config);
     ServiceOptions {
@@ -408,7 +412,9 @@ fn service_options(
         tables: TableOptions {
             memory_bytes: config.tables.memory_bytes,
             etcd_table: config.tables.etcd_table.clone(),
-            etcd_url,
+            etcd_url: addresses.etcd.clone(),
+            redis_table: config.tables.redis_table.clone(),
+            redis_address: addresses.redis.clone(),
         },
         broker_session: config.timings.broker_session,
         metrics_series_max: config.metrics_series_max,
@@ -439,8 +445,9 @@ fn local_node(
 fn connection_limits(config: &Config) -> Connections {
     let limits = &config.security.connections.count;
     let of = |listener: &str| limits.get(listener).or_else(|| limits.get("")).copied();
-    let kafka = config.kafka.iter().map(|listener| of(&listener.name)).collect();
-    // The etcd listener shares the gRPC listener's connection slots.
+    // The Redis listener shares the connection slots of the Kafka listeners, and the etcd listener those of gRPC.
+    let redis = config.tables.redis.as_ref().map(|_| of(REDIS));
+    let kafka = config.kafka.iter().map(|listener| of(&listener.name)).chain(redis).collect();
     let etcd = config.tables.etcd.as_ref().and_then(|_| of(ETCD));
     let grpc = of(GRPC).into_iter().chain(etcd).reduce(u32::saturating_add);
     Connections::of_this_process(&RequestedConnections { grpc, kafka, http: of(HTTP) })

@@ -10,7 +10,9 @@ use raftline_proto::peer as pb;
 use raftline_proto::peer::coordinate_reply::Outcome;
 use raftline_proto::peer::coordinate_request::Command;
 use raftline_shard::config::Joined;
-use raftline_shard::types::{ControllerCommand, ControllerReply, Pinning, RebuildStep, Removal, ReplicaFate};
+use raftline_shard::types::{
+    ControllerCommand, ControllerReply, Pinning, RebuildStep, Removal, ReplicaFate, SplitPhase,
+};
 use std::collections::BTreeMap;
 
 /// Converts a broker's registration to protobuf.
@@ -78,6 +80,12 @@ pub(crate) fn encode_command(cluster_name: String, command: ControllerCommand) -
         ControllerCommand::AddPartitions { name, total, assignment } => {
             Command::AddPartitions(pb::AddPartitions { name, total, assignment: replicas(assignment) })
         }
+        ControllerCommand::SplitRegion { name, id, slot, phase } => Command::SplitRegion(pb::SplitRegion {
+            name,
+            id: id_bytes(id),
+            slot: slot.into(),
+            commits: phase == SplitPhase::Commit,
+        }),
         ControllerCommand::PlacePartition { name, index, replicas, witness, pinning } => {
             Command::PlacePartition(pb::PlacePartition {
                 name,
@@ -172,6 +180,12 @@ pub(crate) fn decode_command(asked: pb::CoordinateRequest) -> Option<ControllerC
             name: topic.name,
             total: topic.total,
             assignment: nodes(topic.assignment),
+        },
+        Command::SplitRegion(split) => ControllerCommand::SplitRegion {
+            id: topic_id(&split.id)?,
+            name: split.name,
+            slot: split.slot.try_into().unwrap_or(u16::MAX),
+            phase: if split.commits { SplitPhase::Commit } else { SplitPhase::Begin },
         },
         Command::PlacePartition(placed) => ControllerCommand::PlacePartition {
             name: placed.name,
@@ -378,6 +392,12 @@ mod tests {
                 configs: BTreeMap::from([("a".to_owned(), None), ("b".to_owned(), Some(String::new()))]),
             },
             ControllerCommand::AddPartitions { name: name(), total: 9, assignment },
+            ControllerCommand::SplitRegion {
+                name: name(),
+                id: TopicId(3),
+                slot: 77,
+                phase: SplitPhase::Commit,
+            },
             ControllerCommand::PlacePartition {
                 pinning: Pinning::Unpinned,
                 name: name(),

@@ -26,6 +26,7 @@ pub struct MachineStream(Arc<SharedStream>);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CallKind {
     Table,
+    Redis,
     /// See [`crate::transaction_calls`].
     Transaction,
 }
@@ -71,7 +72,8 @@ impl MachineStream {
     /// [`Unanswered`] says whether the request may have been executed.
     pub async fn ask(&self, group: GroupId, (kind, request): (CallKind, Bytes)) -> Result<Bytes, Unanswered> {
         let (sender, reply) = oneshot::channel();
-        let call = Call { id: 0, group: group.0, request, is_transactional: kind == CallKind::Transaction };
+        let (is_transactional, is_redis) = (kind == CallKind::Transaction, kind == CallKind::Redis);
+        let call = Call { id: 0, group: group.0, request, is_transactional, is_redis };
         self.0.queue.try_send((call, sender)).or(Err(Unanswered::NotDelivered))?;
         reply.await.or(Err(Unanswered::OutcomeUnknown))?.ok_or(Unanswered::NotDelivered)
     }

@@ -197,7 +197,7 @@ impl Broker {
     /// Starts the background tasks of the services.
     pub fn spawn_tasks(&self, tasks: &mut JoinSet<()>) {
         tasks.spawn(self.groups.follow_metadata(self.stop.clone()));
-        tasks.spawn(self.tables.follow_metadata(self.stop.clone()));
+        self.tables.spawn_tasks(tasks);
         tasks.spawn(self.transactions.follow_metadata(self.stop.clone()));
         tasks.spawn(Arc::clone(&self.audit_writer).run());
         tasks.spawn(remote_metadata::follow_controller(Arc::clone(&self.view), Arc::clone(&self.forwarder)));

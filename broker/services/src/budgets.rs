@@ -16,6 +16,10 @@ pub struct Budgets {
     pub grpc_messages: FairBudget,
     /// The memory budget, in bytes, for large HTTP bodies that are arriving or being served.
     pub http_bodies: FairBudget,
+    /// The memory budget, in bytes, for large Redis commands that are arriving or being served.
+    pub redis_commands: FairBudget,
+    /// The memory budget for replies that Redis clients have not read yet, with one permit per KiB.
+    pub redis_replies: Arc<Semaphore>,
     /// The budget for data that gRPC connections buffer for their handlers, with one permit per
     /// [`limits::READ_AHEAD_STEP_BYTES`].
     pub read_ahead: Arc<Semaphore>,
@@ -33,6 +37,8 @@ impl Default for Budgets {
             ),
             grpc_messages: FairBudget::new(limits::GRPC_MESSAGES_BYTES, limits::GRPC_MESSAGES_SHARE_BYTES),
             http_bodies: FairBudget::new(limits::HTTP_BODIES_BYTES, limits::HTTP_BODIES_SHARE_BYTES),
+            redis_commands: FairBudget::new(limits::REDIS_COMMANDS_BYTES, limits::REDIS_COMMANDS_SHARE_BYTES),
+            redis_replies: Arc::new(Semaphore::new(limits::REDIS_REPLIES_KIBIBYTES)),
             read_ahead: Arc::new(Semaphore::new(limits::READ_AHEAD_BYTES / limits::READ_AHEAD_STEP_BYTES)),
             subscriptions: AtomicU64::new(0),
         }

@@ -46,7 +46,7 @@ fn kind(config: &GroupsConfig) -> MachineKind<Groups> {
         follows_topics: true,
         caller: None,
         pace: config.runtime_config(),
-        make: Box::new(move |_| Groups::new(of_each.clone())),
+        make: Box::new(move |_, _| Groups::new(of_each.clone())),
     }
 }
 

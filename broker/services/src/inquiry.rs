@@ -12,6 +12,8 @@ pub enum Inquiry {
     Broker,
     /// Asks for the URL of the broker's etcd listener. The answer is null if it has none.
     EtcdUrl,
+    /// Asks for the address of the broker's Redis listener, with the name of its table. The answer is null if it has none.
+    RedisListener,
     /// Asks for the log state of these Raft groups. The answer has one item per group, null if the broker has no
     /// replica.
     Replicas(Vec<u64>),
@@ -64,9 +66,12 @@ impl Inquiry {
         match self {
             // These wait for the disk, or for further brokers.
             Self::Excerpts { .. } | Self::Recovery { .. } => crate::limits::FORWARD_TIMEOUT,
-            Self::Broker | Self::EtcdUrl | Self::Replicas(_) | Self::Scrub { .. } | Self::Copy(_) => {
-                INQUIRY_WAIT
-            }
+            Self::Broker
+            | Self::EtcdUrl
+            | Self::RedisListener
+            | Self::Replicas(_)
+            | Self::Scrub { .. }
+            | Self::Copy(_) => INQUIRY_WAIT,
         }
     }
 }

@@ -67,6 +67,7 @@ pub struct Inspection {
     copy_checks: Arc<CopyChecks>,
     recovery: Arc<RecoveryCheck>,
     etcd_url: Option<String>,
+    redis_listener: Option<(String, String)>,
     survey: overview::OverviewCache,
 }
 
@@ -93,6 +94,11 @@ impl Inspection {
             copy_checks: Arc::clone(copy_checks),
             recovery: Arc::clone(recovery),
             etcd_url: tables.options.etcd_url.clone(),
+            redis_listener: tables
+                .options
+                .redis_address
+                .clone()
+                .zip(Some(tables.options.redis_table.clone())),
             survey: <_>::default(),
         }
     }
@@ -134,6 +140,7 @@ impl Inspection {
         match inquiry {
             Inquiry::Broker => (json_text(&self.own_report()), Vec::new()),
             Inquiry::EtcdUrl => (json_text(&self.etcd_url), Vec::new()),
+            Inquiry::RedisListener => (json_text(&self.redis_listener), Vec::new()),
             Inquiry::Replicas(groups) => (json_text(&self.own_replicas(groups).await), Vec::new()),
             Inquiry::Excerpts { places, records_max, only_committed } => {
                 let isolation =

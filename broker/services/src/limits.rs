@@ -67,6 +67,24 @@ pub(crate) const MACHINE_THREADS_MAX: usize = 8;
 /// How long a request to a table waits for a leader and for its answer, as in etcd.
 pub const TABLE_REQUEST_TIMEOUT: Duration = Duration::from_secs(7);
 
+/// The interval at which a leader checks whether its region must be split.
+pub(crate) const REGION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The pause before a split continues after a failed step.
+pub(crate) const SPLIT_PAUSE: Duration = Duration::from_millis(100);
+
+/// The size of the replies that may wait for an earlier step of their pipeline, above which later steps are not sent.
+pub(crate) const REDIS_HELD_REPLY_BYTES: usize = 1 << 20;
+
+/// The memory for large Redis commands and transactions that are arriving or being served.
+pub const REDIS_COMMANDS_BYTES: usize = 256 << 20;
+
+/// The part of [`REDIS_COMMANDS_BYTES`] that one user may hold while ACLs are enforced.
+pub const REDIS_COMMANDS_SHARE_BYTES: usize = 64 << 20;
+
+/// The memory for replies that Redis clients have not read yet, beyond a small allowance per connection.
+pub const REDIS_REPLIES_KIBIBYTES: usize = 256 << 10;
+
 /// How long a gRPC request waits for a new leader to learn its commit index.
 pub const NEW_LEADER_WAIT: Duration = Duration::from_secs(10);
 

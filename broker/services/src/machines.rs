@@ -19,7 +19,7 @@ use raftline_executor::machine_log::stores_records;
 use raftline_machines::machine::{Call, Freshness, Machine, RuntimeConfig};
 use raftline_machines::runtime::Ticket;
 use raftline_peer::machine_stream::Unanswered;
-use raftline_proto::ids::{GroupId, NodeId, TopicId};
+use raftline_proto::ids::{GroupId, NodeId, PartitionIndex, TopicId};
 use raftline_raft::types::Role;
 use raftline_shard::image::{MetadataImage, TopicImage, Topics};
 use std::collections::{BTreeMap, HashMap};
@@ -42,8 +42,11 @@ pub(crate) struct MachineKind<M> {
     /// The timeouts and snapshot interval of each partition's state machine.
     pub(crate) pace: RuntimeConfig,
     /// A function that creates a state machine with empty state.
-    pub(crate) make: Box<dyn Fn(&MetadataImage) -> M + Send + Sync>,
+    pub(crate) make: MachineFactory<M>,
 }
+
+/// A function that creates the state machine of a partition.
+pub(crate) type MachineFactory<M> = Box<dyn Fn(&MetadataImage, PartitionIndex) -> M + Send + Sync>;
 
 /// A function that starts one attempt of a call. It sends the ticket, and whether the call succeeded, to the channel.
 pub(crate) type Caller = Arc<dyn Fn(Call, Ticket, mpsc::UnboundedSender<(Ticket, bool)>) + Send + Sync>;
@@ -160,7 +163,10 @@ where
 
     fn start(&self, group: GroupId, topic: &TopicImage, image: &MetadataImage) -> Option<RunningMachine<M>> {
         let (requests, inbox) = mpsc::channel(limits::MACHINE_REQUESTS_MAX);
-        let driver = MachineDriver::new((topic.id, group), self.links.clone(), &self.kind, image, inbox);
+        let (partition, _) =
+            (0..).map(PartitionIndex).zip(&topic.partitions).find(|(_, it)| it.group == group)?;
+        let machine = (self.kind.make)(image, partition);
+        let driver = MachineDriver::new((topic.id, group), self.links.clone(), &self.kind, machine, inbox);
         let status = Arc::clone(&driver.status);
         let task = self.threads.spawn(group, driver.run())?;
         Some(RunningMachine { topic: topic.name.clone(), requests, status, task })
@@ -171,8 +177,8 @@ where
         self.running.read().iter().map(|(group, machine)| (machine.topic.clone(), *group)).collect()
     }
 
-    /// Returns the status of each running machine, by the name of its topic.
-    pub(crate) fn statuses(&self) -> BTreeMap<String, MachineStatus> {
+    /// Returns the status of each running machine, with the name of its topic.
+    pub(crate) fn statuses(&self) -> Vec<(String, MachineStatus)> {
         self.running
             .read()
             .values()

@@ -64,7 +64,7 @@ impl<'a> Writable<'a> {
             Err(format!("`{name}` is an internal topic: only brokers can write to it"))
         } else if is_table(&topic.configs) {
             Err(format!(
-                "`{name}` is a table, so its records are read-only: change it with `raftline table put` or etcd's API"
+                "`{name}` is a table, so its records are read-only: change it with `raftline table put`, or through the table's own API"
             ))
         } else {
             Ok(Self(topic))

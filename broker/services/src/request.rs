@@ -17,7 +17,7 @@ pub struct RequestContext {
     pub client_id: Arc<str>,
     /// The client's socket address.
     pub address: Option<SocketAddr>,
-    /// The listener that received the request: a name from `--kafka`, [`GRPC`], [`HTTP`], [`ETCD`] or
+    /// The listener that received the request: a name from `--kafka`, [`GRPC`], [`HTTP`], [`ETCD`], [`REDIS`] or
     /// [`BROKERS`].
     pub listener: Arc<str>,
     /// The name of the request type in its protocol, such as `ListOffsets` or `CreateTopic`.
@@ -78,6 +78,9 @@ pub const HTTP: &str = "HTTP";
 
 /// The name of the listener for etcd's clients.
 pub const ETCD: &str = "ETCD-V3";
+
+/// The name of the listener for Redis clients.
+pub const REDIS: &str = "REDIS-RESP";
 
 /// The listener name for connections from other brokers. They use the gRPC port to replicate, and to forward client
 /// requests that they have already authorised.

@@ -90,7 +90,7 @@ impl TransactionCoordinators {
             follows_topics: false,
             caller: Some(markers.caller()),
             pace: RUNTIME,
-            make: Box::new(move |_| Transactions::new(config, Arc::clone(&shared))),
+            make: Box::new(move |_, _| Transactions::new(config, Arc::clone(&shared))),
         };
         let machines = Arc::new(Machines::new(links.clone(), kind, threads));
         let (router, cluster, groups) = (Arc::clone(router), Arc::clone(cluster), Arc::clone(groups));

@@ -21,6 +21,7 @@ pub mod recovery;
 mod schemas;
 pub mod situation;
 pub mod snapshots;
+mod splits;
 pub mod topic_names;
 
 use crate::group::context::Context;

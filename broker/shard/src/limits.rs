@@ -71,7 +71,7 @@ pub const PREFERRED_CHECKS_PER_WAIT: u32 = 10;
 
 /// The highest feature level that this version supports. docs/upgrades.md lists the data formats that each level
 /// adds. A format is not written to disk or sent to a peer before the cluster reaches its level.
-pub const FEATURE_LEVEL_MAX: u32 = 13;
+pub const FEATURE_LEVEL_MAX: u32 = 14;
 
 /// The feature level that adds snapshots to the metadata log, and trims the log below them.
 pub const SNAPSHOT_LEVEL: u32 = 3;
@@ -113,6 +113,12 @@ pub const TRANSACTIONS_LEVEL: u32 = 12;
 /// The feature level from which segments are written lazily, so that even a killed process needs its journal, and from
 /// which busy leaders delay announcing commits.
 pub const LAZY_WRITES_LEVEL: u32 = 13;
+
+/// The feature level that adds Redis tables and their regions.
+pub const REDIS_LEVEL: u32 = 14;
+
+/// The most regions of one table. Their first slots must fit into one config value.
+pub const REGIONS_MAX: u16 = 128;
 
 /// How often a follower that serves consumers reminds its leader to announce commits without delay.
 pub const READERS_ANNOUNCE_INTERVAL: Duration = Duration::from_secs(2);

@@ -10,6 +10,7 @@
 //! tables. [`table`] lists all keys. A test compares that list
 //! with `docs/topic-configs.md`.
 
+pub mod regions;
 pub mod table;
 pub mod tables;
 

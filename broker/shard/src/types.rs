@@ -20,7 +20,7 @@ pub use client::{
 pub use condition::Condition;
 pub use controller::{
     ConfigFault, ControllerCommand, ControllerError, ControllerReply, DisplayName, Pinning, RebuildStep,
-    Removal, ReplicaFate, SchemaChange,
+    Removal, ReplicaFate, SchemaChange, SplitPhase,
 };
 pub use effect::{CopyCheck, Effect};
 pub use event::{Event, FailureCause};

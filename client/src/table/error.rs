@@ -13,8 +13,10 @@ pub enum TableError {
     /// No topic has this name.
     #[error("table `{table}` does not exist: create it first (`raftline table create {table}`)")]
     NotFound { table: String },
-    /// The name belongs to an ordinary topic.
-    #[error("topic `{table}` is not a table: choose another name (`raftline table list` shows the tables)")]
+    /// The name belongs to an ordinary topic, or to a table for another API.
+    #[error(
+        "topic `{table}` is not a table of the required kind: choose another name (`raftline table list` shows the tables)"
+    )]
     NotATable { table: String },
     /// The table has discarded the history that a scan or watch needs.
     #[error(

@@ -1,4 +1,4 @@
-//! The value types shared by clients and brokers: [`ids`], [`time`] and [`access`].
+//! The value types shared by clients and brokers: [`ids`], [`time`], [`access`] and [`redis`].
 //!
 //! They are part of the client's public API. This crate therefore has no dependencies and defines no encodings;
 //! `raftline-proto` defines the wire and disk formats, which can change without breaking applications.
@@ -12,6 +12,7 @@ extern crate std;
 
 pub mod access;
 pub mod ids;
+pub mod redis;
 pub mod time;
 
 /// The maximum size of a text such as a config value, a host name or a cluster name.

@@ -22,6 +22,9 @@ pub fn generate(into: &Path) -> Result<(), Box<dyn Error>> {
         .client_mod_attribute(".", only_with_grpc)
         .server_mod_attribute(".", only_with_grpc)
         .out_dir(into)
-        .compile_fds(protox::compile(["table.proto", "v3lockpb.proto", "v3electionpb.proto"], [&sources])?)?;
+        .compile_fds(protox::compile(
+            ["redis.proto", "table.proto", "v3lockpb.proto", "v3electionpb.proto"],
+            [&sources],
+        )?)?;
     Ok(())
 }

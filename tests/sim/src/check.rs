@@ -27,6 +27,7 @@ mod offsets;
 mod producer_ids;
 mod queue_bounds;
 mod quorum_durable;
+mod redis;
 mod retention;
 mod schemas;
 mod tables;
@@ -101,6 +102,7 @@ impl Default for Checks {
                 Box::<retention::RetentionSafety>::default(),
                 Box::<groups::ConsumerGroupSafety>::default(),
                 Box::<tables::TableSafety>::default(),
+                Box::<redis::RedisSafety>::default(),
                 Box::new(isolation::ReadIsolation),
                 Box::<hanging::NothingHangs>::default(),
                 Box::<atomicity::Atomicity>::default(),

@@ -9,24 +9,27 @@ pub mod operator;
 pub mod producer;
 pub mod reassigner;
 pub mod record_deleter;
+pub mod redis_user;
 pub mod schema_registrar;
 pub mod table_user;
 pub mod topic_admin;
 pub mod transactional_app;
 mod transactional_producer;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use raftline_executor::payload::OutReply;
 use raftline_machines::consumer_groups::types::{Answer, GroupRequest};
+use raftline_machines::redis::RegionAnswer;
 use raftline_machines::tables::{Operation, TableAnswer};
 use raftline_machines::transactions::types::TransactionAnswer;
 use raftline_proto::entry::BatchInfo;
 use raftline_proto::ids::{GroupId, NodeId, Offset, Term};
 use raftline_proto::time::Monotonic;
 use raftline_proto::transactions::Isolation;
-use raftline_shard::image::Schemas;
+use raftline_shard::image::{Schemas, TopicImage};
 use raftline_shard::types::{ControllerCommand, DeleteUpTo, Durability, OffsetQuery};
 
 use super::facts::transactions::TransactionFact;
@@ -69,6 +72,8 @@ pub enum Request {
     Group(Box<GroupRequest>),
     /// Send a request to a table's replica.
     Table(Box<Operation>),
+    /// Send a request to a replica of a Redis table's region.
+    Region(Box<redis_user::RegionCall>),
     /// Send a transactional producer's request to its coordinator or to a partition.
     Transactional(Box<transactional_app::TransactionalRequest>),
 }
@@ -91,6 +96,8 @@ pub enum Response {
     Group(Answer),
     /// A reply from a table's replica.
     Table(TableAnswer),
+    /// A reply from a replica of a Redis table's region.
+    Region(RegionAnswer),
     /// A reply from a transaction coordinator, or its refusal to verify a write.
     Transaction(TransactionAnswer),
 }
@@ -129,6 +136,8 @@ pub struct ClientEnv<'a> {
     pub faults_ended: bool,
     /// The newest contents of the schema registry that any node has seen.
     pub schemas: Schemas,
+    /// The newest metadata of the Redis table, if there is one.
+    pub redis_table: Option<Arc<TopicImage>>,
 }
 
 impl ClientEnv<'_> {
@@ -173,6 +182,8 @@ pub enum Client {
     Member(Box<group_member::Member>),
     /// Reads, writes or watches a table.
     TableUser(table_user::TableUser),
+    /// Reads, writes or splits a Redis table.
+    RedisUser(Box<redis_user::RedisUser>),
     /// Writes to several partitions in transactions.
     TransactionalApp(Box<transactional_app::TransactionalApp>),
 }
@@ -192,6 +203,7 @@ impl Client {
             Self::Operator(replacer) => replacer.wake(around, wishes),
             Self::Member(member) => member.wake(around, wishes),
             Self::TableUser(user) => user.wake(around, wishes),
+            Self::RedisUser(user) => user.wake(around, wishes),
             Self::TransactionalApp(app) => app.wake(around, wishes),
         }
     }
@@ -207,14 +219,17 @@ impl Client {
         if let Self::TransactionalApp(app) = self {
             return app.on_response(tag, response.as_ref(), around, wishes);
         }
+        if let Self::RedisUser(user) = self {
+            return user.on_response(tag, response, around, wishes);
+        }
         let (reply, answer, of_table) = match response {
             Some(Response::Shard(reply)) => (Some(reply), None, None),
             Some(Response::Group(answer)) => (None, Some(answer), None),
             Some(Response::Table(answer)) => (None, None, Some(answer)),
-            Some(Response::Transaction(_)) | None => (None, None, None),
+            Some(Response::Transaction(_) | Response::Region(_)) | None => (None, None, None),
         };
         match self {
-            Self::TransactionalApp(_) => {}
+            Self::TransactionalApp(_) | Self::RedisUser(_) => {}
             Self::TableUser(user) => user.on_response(tag, of_table, around, wishes),
             Self::Member(member) => member.on_response(tag, answer, around, wishes),
             Self::Producer(producer) => producer.on_response(tag, reply, around, wishes),

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use raftline_machines::consumer_groups::record::GroupRecord;
 use raftline_machines::machine::EncodedRecord;
+use raftline_machines::redis::RegionAnswer;
 use raftline_machines::tables::{Operation, TableAnswer};
 use raftline_proto::command::TrimReason;
 use raftline_proto::entry::{EntryHeader, EntryKind, ProducerBatch};
@@ -186,6 +187,14 @@ pub enum TableFact<'a> {
         life: Life,
         records: &'a [EncodedRecord],
     },
+}
+
+/// The meaning of a transaction that a client sends to a Redis table.
+#[derive(Clone, Copy, Debug)]
+pub struct RedisIntent {
+    pub hash_tag: u64,
+    /// The unique value that a write stores. `None` for a read.
+    pub token: Option<u64>,
 }
 
 /// An observation for the checkers.
@@ -407,6 +416,10 @@ pub enum Fact<'a> {
     },
     /// A table's replica or client did something.
     Table(TableFact<'a>),
+    /// A transaction reached a replica of a Redis table.
+    RedisAsked { request: RequestId, intent: RedisIntent },
+    /// A replica of a Redis table answered a request.
+    RedisAnswered { life: Life, request: RequestId, answer: &'a RegionAnswer },
     /// The size of a bounded queue or resource was measured.
     QueueLevel {
         life: Life,

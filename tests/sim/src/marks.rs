@@ -205,10 +205,26 @@ pub enum Mark {
     KilledWithTails,
     /// A follower wrote entries with direct I/O.
     WrittenDirectly,
+    /// A region skipped a transaction, because it did not own the slot.
+    SlotNotOwned,
+    /// A split's source no longer had the changes since the copy's cursor.
+    SplitRestarted,
+    /// A split's source failed while it exported a page.
+    SplitExportFailed,
+    /// A split's target failed while it imported a page.
+    SplitImportFailed,
+    /// A split's source failed while it stopped serving the slots.
+    SplitFenceFailed,
+    /// A split's target failed while it imported the last page.
+    SplitCompletionFailed,
+    /// The controller failed while it committed a split.
+    SplitCommitFailed,
+    /// A region's leader failed while it deleted cells that a split had copied.
+    SplitCleanupFailed,
 }
 
 /// Every situation that the simulator must cover, in declaration order. [`Marks`] indexes its counters in this order.
-pub const ALL: [Mark; 97] = [
+pub const ALL: [Mark; 105] = [
     Mark::FollowerTruncates,
     Mark::OldTermPendingAtElection,
     Mark::TornTailCut,
@@ -306,6 +322,14 @@ pub const ALL: [Mark; 97] = [
     Mark::OnlyInJournal,
     Mark::KilledWithTails,
     Mark::WrittenDirectly,
+    Mark::SlotNotOwned,
+    Mark::SplitRestarted,
+    Mark::SplitExportFailed,
+    Mark::SplitImportFailed,
+    Mark::SplitFenceFailed,
+    Mark::SplitCompletionFailed,
+    Mark::SplitCommitFailed,
+    Mark::SplitCleanupFailed,
 ];
 
 /// How often each situation occurred that the simulator must cover.

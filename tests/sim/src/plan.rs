@@ -4,7 +4,7 @@
 mod machines;
 mod topology;
 
-pub use machines::{Grouping, TableLoad, TransactionLoad};
+pub use machines::{Grouping, RedisLoad, TableLoad, TransactionLoad};
 
 use std::time::Duration;
 
@@ -182,6 +182,8 @@ pub struct Upkeep {
     pub moving: Option<Duration>,
     /// The settings of a table with its own clients, if there is one.
     pub table: Option<TableLoad>,
+    /// The settings of a sharded Redis table with its own clients, if there is one.
+    pub redis: Option<RedisLoad>,
 }
 
 /// The settings for creating and altering extra topics that have no producers.
@@ -199,6 +201,7 @@ impl Upkeep {
     pub fn removes_records(&self) -> bool {
         self.erasures.is_some()
             || self.table.is_some()
+            || self.redis.is_some()
             || self.configs.iter().any(|configs| !configs.is_empty())
     }
 
@@ -262,6 +265,7 @@ impl Plan {
         plan.draw_witnesses(&mut Random::from_seed(seed ^ 0x3175));
         plan.draw_table(&mut Random::from_seed(seed ^ 0x7ab1));
         plan.draw_transactions(&mut Random::from_seed(seed ^ 0x7a45));
+        plan.draw_redis(&mut Random::from_seed(seed ^ 0x4ed1));
         plan
     }
 

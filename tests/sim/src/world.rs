@@ -26,6 +26,7 @@ mod metadata_recovery;
 mod offset_queries;
 mod port;
 mod readmission;
+mod redis;
 mod requests;
 mod retention;
 mod tables;

@@ -7,7 +7,7 @@ use crate::escape;
 use crate::format::put_bytes;
 use crate::global_options::GlobalOptions;
 use crate::output::{OutputFormat, print_json};
-use anyhow::bail;
+use anyhow::anyhow;
 use bytes::Bytes;
 use clap::Args;
 use raftline_client::{
@@ -17,78 +17,84 @@ use serde_json::{Value, json};
 use std::io::{self, BufWriter, IsTerminal as _, Stdout, Write as _};
 
 /// The options of `raftline table get`.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub struct GetArgs {
     /// Table name.
-    table: String,
+    pub(super) table: String,
     /// The key to read.
     #[arg(value_parser = key_parser())]
-    key: Bytes,
+    pub(super) key: Bytes,
     /// Accept a stale value from one replica, which works without a majority.
     #[arg(long)]
     serializable: bool,
 }
 
 /// The options of `raftline table scan`.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub struct ScanArgs {
     /// Table name.
-    table: String,
+    pub(super) table: String,
     #[command(flatten)]
-    selection: KeySelection,
+    pub(super) selection: KeySelection,
     /// Print the greatest key first.
     #[arg(long)]
-    reverse: bool,
+    pub(super) reverse: bool,
     /// Stop after this many keys.
     #[arg(long, short = 'n', value_name = "N")]
-    limit: Option<u64>,
+    pub(super) limit: Option<u64>,
     /// Omit the values.
     #[arg(long)]
-    keys_only: bool,
+    pub(super) keys_only: bool,
     /// Read the table as it was at this revision [default: the latest].
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
-    revision: Option<u64>,
+    pub(super) revision: Option<u64>,
     /// Accept stale values from one replica, which works without a majority.
     #[arg(long)]
     serializable: bool,
 }
 
 /// The options of `raftline table watch`.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub struct WatchArgs {
     /// Table name.
-    table: String,
+    pub(super) table: String,
     #[command(flatten)]
-    selection: KeySelection,
+    pub(super) selection: KeySelection,
     /// Start with the changes of this revision [default: the next change].
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
-    revision: Option<u64>,
+    pub(super) revision: Option<u64>,
     /// Stop after this many changes.
     #[arg(long, short = 'n', value_name = "N")]
-    limit: Option<u64>,
+    pub(super) limit: Option<u64>,
 }
 
 pub(super) async fn get(common: &GlobalOptions, args: GetArgs) -> anyhow::Result<()> {
     let consistency = if args.serializable { Consistency::Serializable } else { Consistency::Linearizable };
     let table = common.client().await?.table(&args.table);
-    let Some(entry) = table.get_with(&args.key, consistency).await? else {
-        bail!(
-            "table `{0}` has no key `{1}`: list its keys with `raftline table scan {0} --keys-only`",
-            args.table,
-            key_text(&args.key)
-        )
-    };
+    let entry = table.get_with(&args.key, consistency).await?.ok_or_else(|| missing_key(&args))?;
+    print_value(common, &entry.value, &entry_json(&entry, Some(&entry.value)))
+}
+
+pub(super) fn missing_key(GetArgs { table, key, .. }: &GetArgs) -> anyhow::Error {
+    anyhow!(
+        "table `{table}` has no key `{}`: list its keys with `raftline table scan {table} --keys-only`",
+        key_text(key)
+    )
+}
+
+/// Prints one value, or `document` for JSON output.
+pub(super) fn print_value(common: &GlobalOptions, value: &[u8], document: &Value) -> anyhow::Result<()> {
     if common.output == OutputFormat::Json {
-        return Ok(print_json(&entry_json(&entry, Some(&entry.value)))?);
+        return Ok(print_json(document)?);
     }
     let mut stdout = io::stdout();
     if stdout.is_terminal() {
         let mut text = Vec::new();
-        escape::append_bytes(&entry.value, &mut text);
+        escape::append_bytes(value, &mut text);
         text.extend((!text.ends_with(b"\n")).then_some(b'\n'));
         stdout.write_all(&text)?;
     } else {
-        stdout.write_all(&entry.value)?;
+        stdout.write_all(value)?;
     }
     Ok(stdout.flush()?)
 }
@@ -157,14 +163,14 @@ async fn wait_until_unavailable(common: &GlobalOptions, table: &Table) -> TableE
 }
 
 /// Buffered output with one line for each key or change: tab-separated fields, or a JSON document.
-struct RowWriter {
+pub(super) struct RowWriter {
     format: OutputFormat,
     is_terminal: bool,
-    stdout: BufWriter<Stdout>,
+    pub(super) stdout: BufWriter<Stdout>,
 }
 
 impl RowWriter {
-    fn new(common: &GlobalOptions) -> Self {
+    pub(super) fn new(common: &GlobalOptions) -> Self {
         Self {
             format: common.output,
             is_terminal: io::stdout().is_terminal(),
@@ -172,7 +178,7 @@ impl RowWriter {
         }
     }
 
-    fn write(&mut self, fields: &[&[u8]], document: impl FnOnce() -> Value) -> io::Result<()> {
+    pub(super) fn write(&mut self, fields: &[&[u8]], document: impl FnOnce() -> Value) -> io::Result<()> {
         let line = match self.format {
             OutputFormat::Json => escape::text(&document().to_string()).into_owned().into_bytes(),
             OutputFormat::Text if self.is_terminal => terminal_row(fields),

@@ -7,7 +7,7 @@ use raftline_client::KeyRange;
 use std::os::unix::ffi::OsStringExt as _;
 
 /// One key, a prefix, or a range. Without any of them, the whole table.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub(super) struct KeySelection {
     /// Select only this key.
     #[arg(value_parser = key_parser(), conflicts_with_all = ["prefix", "from", "until"])]
@@ -24,6 +24,18 @@ pub(super) struct KeySelection {
 }
 
 impl KeySelection {
+    /// Returns the key, if exactly one is selected by name.
+    pub(super) const fn single_key(&self) -> Option<&Bytes> {
+        self.key.as_ref()
+    }
+
+    pub(super) fn contains(&self, key: &[u8]) -> bool {
+        self.key.as_ref().is_none_or(|only| only == key)
+            && self.prefix.as_ref().is_none_or(|prefix| key.starts_with(prefix))
+            && self.from.as_ref().is_none_or(|from| key >= from)
+            && self.until.as_ref().is_none_or(|until| key < until)
+    }
+
     /// Returns the selected keys.
     ///
     /// # Errors

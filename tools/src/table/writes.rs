@@ -14,27 +14,27 @@ use std::io::{self, IsTerminal as _, Read as _};
 use std::os::unix::ffi::OsStringExt as _;
 
 /// The options of `raftline table put`.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub struct PutArgs {
     /// Table name.
-    table: String,
+    pub(super) table: String,
     /// The key to write.
     #[arg(value_parser = key_parser())]
-    key: Bytes,
+    pub(super) key: Bytes,
     /// The value [default: all bytes of stdin, including any final newline].
     #[arg(allow_negative_numbers = true)]
     value: Option<OsString>,
     /// Fail if the key exists.
     #[arg(long, conflicts_with = "if_value")]
-    if_absent: bool,
+    pub(super) if_absent: bool,
     /// Fail unless the key has this value (compare-and-swap).
     #[arg(long, value_name = "VALUE", allow_negative_numbers = true)]
-    if_value: Option<OsString>,
+    pub(super) if_value: Option<OsString>,
     #[command(flatten)]
-    fence: FenceArgs,
+    pub(super) fence: FenceArgs,
 }
 
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 #[command(
     group = ArgGroup::new("keys").required(true).multiple(true).args(["key", "prefix", "from", "until", "all"]),
     override_usage = "raftline table delete [OPTIONS] <TABLE> <KEY|--prefix <PREFIX>|--from <KEY>|--until <KEY>|--all>"
@@ -42,23 +42,23 @@ pub struct PutArgs {
 /// The options of `raftline table delete`.
 pub struct DeleteKeysArgs {
     /// Table name.
-    table: String,
+    pub(super) table: String,
     #[command(flatten)]
-    selection: KeySelection,
+    pub(super) selection: KeySelection,
     /// Delete every key in the table.
     #[arg(long, conflicts_with_all = ["key", "prefix", "from", "until"])]
-    all: bool,
+    pub(super) all: bool,
     #[command(flatten)]
-    fence: FenceArgs,
+    pub(super) fence: FenceArgs,
 }
 
 /// The option that makes a write depend on a lock.
-#[derive(Debug, Args)]
-struct FenceArgs {
+#[derive(Clone, Debug, Args)]
+pub(super) struct FenceArgs {
     /// Fail unless this lock in the same table is still held. Under `raftline lock`, pass
     /// "$LOCK_KEY=$LOCK_FENCING_TOKEN".
     #[arg(long, value_name = "KEY=TOKEN", value_parser = parse_fence)]
-    fence: Option<(String, Revision)>,
+    pub(super) fence: Option<(String, Revision)>,
 }
 
 impl FenceArgs {
@@ -79,12 +79,28 @@ impl FenceArgs {
     }
 }
 
-pub(super) async fn put(common: &GlobalOptions, args: PutArgs) -> anyhow::Result<()> {
-    let PutArgs { table, key, value, if_absent, if_value, fence } = args;
-    let value = match value {
-        Some(value) => value.into_vec(),
-        None => tokio::task::spawn_blocking(read_value).await??,
-    };
+impl PutArgs {
+    /// Returns the value from the command line, or else from stdin.
+    pub(super) async fn take_value(&mut self) -> anyhow::Result<Vec<u8>> {
+        match self.value.take() {
+            Some(value) => Ok(value.into_vec()),
+            None => tokio::task::spawn_blocking(read_value).await?,
+        }
+    }
+
+    /// Explains why a conditional write changed nothing.
+    pub(super) fn unmet_condition(&self) -> String {
+        let cause =
+            if self.if_absent { "already exists" } else { "does not have the value given with --if-value" };
+        format!(
+            "nothing was changed: key `{}` {cause}. Read it with `raftline table get`",
+            key_text(&self.key)
+        )
+    }
+}
+
+pub(super) async fn put(common: &GlobalOptions, args: &PutArgs, value: Vec<u8>) -> anyhow::Result<()> {
+    let PutArgs { table, key, if_absent, if_value, fence, .. } = args.clone();
     let mut txn = Txn::new().then(Operation::put(&key, value));
     if if_absent {
         txn = txn.when(Compare::absent(&key));
@@ -94,11 +110,7 @@ pub(super) async fn put(common: &GlobalOptions, args: PutArgs) -> anyhow::Result
     }
     let outcome = fence.commit(common, &table, txn).await?;
     let (shown, revision) = (key_text(&key), outcome.revision);
-    let cause = if if_absent { "already exists" } else { "does not have the value given with --if-value" };
-    ensure!(
-        outcome.succeeded,
-        "nothing was changed: key `{shown}` {cause}. Read it with `raftline table get`"
-    );
+    ensure!(outcome.succeeded, args.unmet_condition());
     let mut document = json!({ "table": table, "revision": revision.0 });
     put_bytes(&mut document, "key", Some(&key));
     common.print(&format!("Stored {shown} at revision {revision}\n"), &document)
@@ -111,8 +123,14 @@ pub(super) async fn delete(common: &GlobalOptions, args: DeleteKeysArgs) -> anyh
     let [OperationResult::Delete(deleted)] = outcome.results[..] else {
         bail!("the broker did not report the number of deleted keys: it may run a different version")
     };
-    let text = format!("Deleted {} key{}\n", output::count(deleted), if deleted == 1 { "" } else { "s" });
-    common.print(&text, &json!({ "table": table, "deleted": deleted, "revision": outcome.revision.0 }))
+    common.print(
+        &deleted_text(deleted),
+        &json!({ "table": table, "deleted": deleted, "revision": outcome.revision.0 }),
+    )
+}
+
+pub(super) fn deleted_text(deleted: u64) -> String {
+    format!("Deleted {} key{}\n", output::count(deleted), if deleted == 1 { "" } else { "s" })
 }
 
 /// Reads stdin to its end, but no further than a value can be long.

@@ -17,6 +17,7 @@ use raftline_services::broker::Broker;
 use raftline_services::cluster::TopicError;
 use raftline_services::request::{ETCD, RequestContext};
 use raftline_services::tables::OpenError;
+use raftline_shard::topic_configs::tables::TableKind;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -78,7 +79,11 @@ impl TableCall {
         };
         authorize(broker, &context, &name, needs)?;
         let found = match broker.tables.find(&name) {
-            Err(_) if is_of_etcd => Box::pin(broker.tables.find_or_create(&name, context.deadline)).await,
+            Err(OpenError::Topic(_)) if is_of_etcd => {
+                let created =
+                    Box::pin(broker.tables.create_if_missing(&name, TableKind::Etcd, context.deadline)).await;
+                created.and_then(|()| broker.tables.find(&name))
+            }
             found => found,
         };
         let group = found.map_err(|error| errors::of_opening(&name, error))?;

@@ -120,13 +120,15 @@ pub(super) fn of_table(error: TableError) -> Status {
     status(code, text, explanation)
 }
 
-pub(super) fn of_opening(name: &str, error: OpenError) -> Status {
+pub(crate) fn of_opening(name: &str, error: OpenError) -> Status {
     let shown = DisplayName(name);
     match error {
         OpenError::NotATable => status(
             Code::FailedPrecondition,
             "etcdserver: not capable",
-            &format!("`{shown}` is an ordinary topic and not a table: use another name for the table"),
+            &format!(
+                "`{shown}` is an ordinary topic, or a table for another API: use another name for the table"
+            ),
         ),
         OpenError::Topic(TopicError::Unknown) => status(
             Code::NotFound,

@@ -132,6 +132,7 @@ impl From<ControllerError> for Refused {
             ControllerError::InvalidConfig { .. } => Reason::InvalidConfig,
             ControllerError::NoReassignment { .. } => Reason::NothingMoves,
             ControllerError::InvalidAssignment { .. }
+            | ControllerError::InvalidSplit { .. }
             | ControllerError::InvalidFeatureLevel { .. }
             | ControllerError::InvalidRemoval { .. }
             | ControllerError::UnknownBroker { .. }

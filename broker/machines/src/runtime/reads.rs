@@ -226,11 +226,10 @@ impl<M: Machine> Runtime<M> {
             let Some(ConfirmedReads { reads, .. }) = self.reads.confirmed.pop_front() else { return };
             if is_applied {
                 self.reads.note_contact();
-                let mut outputs = Vec::new();
-                reads
-                    .into_iter()
-                    .for_each(|(id, request)| self.machine.handle(now, id, request, &mut outputs));
-                self.perform(now, outputs, actions);
+                // A read can append records too: a leader deletes the expired keys that it meets.
+                self.with_machine(now, actions, |machine, outputs| {
+                    reads.into_iter().for_each(|(id, request)| machine.handle(now, id, request, outputs));
+                });
             } else {
                 self.reads.lose_contact();
                 actions.extend(reads.into_iter().map(|(id, _)| refuse::<M>(id)));

@@ -47,7 +47,7 @@ impl MemoryBudget {
 
 /// One replica's part of the budget, returned on drop.
 #[derive(Debug)]
-pub(super) struct MemoryShare {
+pub(crate) struct MemoryShare {
     budget: Arc<MemoryBudget>,
     content_bytes: u64,
     history_bytes: u64,

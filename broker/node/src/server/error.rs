@@ -30,6 +30,9 @@ pub enum ServeError {
     /// The etcd listener's address cannot be bound.
     #[error("cannot listen for etcd's clients on {address}: {error}. {}", listen_advice(error, "--etcd"))]
     ListenForEtcd { address: String, error: std::io::Error },
+    /// The Redis listener's address cannot be bound.
+    #[error("cannot listen for Redis clients on {address}: {error}. {}", listen_advice(error, "--redis"))]
+    ListenForRedis { address: String, error: std::io::Error },
     /// A certificate or a key cannot be used.
     #[error(transparent)]
     Security(#[from] FileError),

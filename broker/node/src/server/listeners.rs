@@ -9,7 +9,7 @@ use tokio::net::TcpListener;
 use super::{Ready, ServeError, io};
 use raftline_api_kafka as kafka;
 use raftline_config::security::{AclMode, ListenerSecurity, SecurityConfig};
-use raftline_config::{Config, EtcdListener, KafkaListener};
+use raftline_config::{Config, KafkaListener, TableListener};
 
 /// The bound sockets of all listeners.
 pub(super) struct Listeners {
@@ -23,6 +23,8 @@ pub(super) struct Listeners {
     pub(super) http: Option<(TcpListener, String)>,
     /// The etcd listener and its advertised URL.
     pub(super) etcd: Option<(TcpListener, String)>,
+    /// The Redis listener and its advertised address.
+    pub(super) redis: Option<(TcpListener, String)>,
 }
 
 impl Listeners {
@@ -30,7 +32,8 @@ impl Listeners {
         let kafka = self.kafka.iter().map(|one| (one.name.clone(), one.advertised.clone())).collect();
         let http = self.http.as_ref().map(|(_, advertised)| advertised.clone());
         let etcd = self.etcd.as_ref().map(|(_, url)| url.clone());
-        Ready { grpc: self.advertised.clone(), kafka, http, etcd }
+        let redis = self.redis.as_ref().map(|(_, advertised)| advertised.clone());
+        Ready { grpc: self.advertised.clone(), kafka, http, etcd, redis }
     }
 }
 
@@ -40,7 +43,7 @@ pub(super) async fn check_exposure(config: &Config) -> Result<(), ServeError> {
     let security = &config.security;
     let kafka = config.kafka.iter().map(|listener| ("kafka", &listener.bind, listener.security));
     let http = config.http.iter().map(|bind| ("http", bind, security.http));
-    let etcd = config.tables.etcd.iter().map(|listener| ("etcd", &listener.bind, listener.security));
+    let tables = config.tables.listeners().map(|(key, listener)| (key, &listener.bind, listener.security));
     let binds_strangers = security.acls == AclMode::Enforce
         && !security.allows_without_acl
         && !security.super_users.iter().any(|user| user == raftline_services::request::ANONYMOUS);
@@ -51,7 +54,7 @@ pub(super) async fn check_exposure(config: &Config) -> Result<(), ServeError> {
         .into_iter()
         .chain(kafka)
         .chain(http)
-        .chain(etcd)
+        .chain(tables)
         .filter(|(.., listener)| !is_guarded(*listener))
     {
         // A name that does not resolve fails later, when it is bound.
@@ -105,27 +108,45 @@ pub(super) async fn listen(config: &Config) -> Result<Listeners, ServeError> {
     let bound = grpc.local_addr().map_err(|error| io("failed to get the gRPC listener's address", error))?;
     let advertised = config.advertise_grpc.clone().unwrap_or_else(|| advertised(config, bound));
     let (kafka, http) = (listen_for_kafka(config).await?, listen_for_http(config).await?);
-    let etcd = listen_for_etcd(config).await?;
-    Ok(Listeners { grpc, bound, advertised, kafka, http, etcd })
+    let (etcd, redis) = (listen_for_etcd(config).await?, listen_for_redis(config).await?);
+    Ok(Listeners { grpc, bound, advertised, kafka, http, etcd, redis })
 }
 
 async fn listen_for_etcd(config: &Config) -> Result<Option<(TcpListener, String)>, ServeError> {
-    let Some(EtcdListener { bind, advertise, security, is_implied }) = &config.tables.etcd else {
-        return Ok(None);
-    };
-    let socket = match bind_socket(bind).await {
-        Err(_) if *is_implied => bind_socket("127.0.0.1:0").await,
-        bound => bound,
-    };
-    let socket = socket.map_err(|error| ServeError::ListenForEtcd { address: bind.clone(), error })?;
-    let bound =
-        socket.local_addr().map_err(|error| io("failed to get the etcd listener's address", error))?;
-    let advertised = advertise.clone().unwrap_or_else(|| with_port(bind, bound));
-    write_address(&config.data_dir.join(ETCD_ADDRESS_FILE), bound)?;
+    let Some(listener @ TableListener { security, .. }) = &config.tables.etcd else { return Ok(None) };
+    let failed = |address, error| ServeError::ListenForEtcd { address, error };
+    let (socket, bound, advertised) =
+        bind_for_table(listener, &config.data_dir.join(ETCD_ADDRESS_FILE), failed).await?;
     let table = &config.tables.etcd_table;
     tracing::info!(etcd = %bound, advertised, %security, table, "listening for etcd's clients");
     let scheme = if security.needs_tls() { "https" } else { "http" };
     Ok(Some((socket, format!("{scheme}://{advertised}"))))
+}
+
+async fn listen_for_redis(config: &Config) -> Result<Option<(TcpListener, String)>, ServeError> {
+    let Some(listener @ TableListener { security, .. }) = &config.tables.redis else { return Ok(None) };
+    let failed = |address, error| ServeError::ListenForRedis { address, error };
+    let (socket, bound, advertised) =
+        bind_for_table(listener, &config.data_dir.join(REDIS_ADDRESS_FILE), failed).await?;
+    let table = &config.tables.redis_table;
+    tracing::info!(redis = %bound, advertised, %security, table, "listening for Redis clients");
+    Ok(Some((socket, advertised)))
+}
+
+/// Binds a table's listener and writes its address file. Returns the socket, and its bound and advertised addresses.
+async fn bind_for_table(
+    TableListener { bind, advertise, is_implied, .. }: &TableListener,
+    address_file: &Path,
+    failed: fn(String, std::io::Error) -> ServeError,
+) -> Result<(TcpListener, SocketAddr, String), ServeError> {
+    let socket = match bind_socket(bind).await {
+        Err(_) if *is_implied => bind_socket("127.0.0.1:0").await,
+        bound => bound,
+    };
+    let (bound, socket) =
+        socket.and_then(|it| Ok((it.local_addr()?, it))).map_err(|error| failed(bind.clone(), error))?;
+    write_address(address_file, bound)?;
+    Ok((socket, bound, advertise.clone().unwrap_or_else(|| with_port(bind, bound))))
 }
 
 async fn listen_for_http(config: &Config) -> Result<Option<(TcpListener, String)>, ServeError> {
@@ -180,10 +201,11 @@ fn kafka_address_files(config: &Config, name: &str) -> Vec<PathBuf> {
     files
 }
 
-/// Removes the address files of the Kafka, HTTP and etcd listeners.
+/// Removes the address files of the Kafka, HTTP, etcd and Redis listeners.
 pub(super) fn remove_addresses(config: &Config) {
     drop(std::fs::remove_file(config.data_dir.join(HTTP_ADDRESS_FILE)));
     drop(std::fs::remove_file(config.data_dir.join(ETCD_ADDRESS_FILE)));
+    drop(std::fs::remove_file(config.data_dir.join(REDIS_ADDRESS_FILE)));
     for listener in &config.kafka {
         for file in kafka_address_files(config, &listener.name) {
             drop(std::fs::remove_file(file));
@@ -229,6 +251,9 @@ pub const HTTP_ADDRESS_FILE: &str = "http.addr";
 
 /// The file with the etcd listener's address, if there is such a listener.
 pub const ETCD_ADDRESS_FILE: &str = "etcd.addr";
+
+/// The file with the Redis listener's address, if there is such a listener.
+pub const REDIS_ADDRESS_FILE: &str = "redis.addr";
 
 #[cfg(test)]
 mod tests {

@@ -141,6 +141,10 @@ pub(super) fn start(
         None => tokio::spawn(http_closes.clone().cancelled_owned()),
     };
     let mut tasks = JoinSet::new();
+    if let Some(((socket, _), listener)) = listeners.redis.zip(config.tables.redis.as_ref()) {
+        let incoming = Incoming::new(socket, Arc::clone(&broker.slots.kafka), listener.security);
+        tasks.spawn(raftline_api_redis::serve(incoming, Arc::clone(broker), listener.security));
+    }
     broker.spawn_tasks(&mut tasks);
     tasks.spawn(leader_broadcast::broadcast(Arc::clone(view), node, peers.outbox()));
     // Reserve the ballast before peers rely on this node, so that it can restart even if the disk fills up.
@@ -188,6 +192,7 @@ fn grpc(
     let peers = PeerServer::new(peers).max_decoding_message_size(MESSAGE_BYTES_MAX);
     http2_server()
         .add_routes(etcd::routes(broker))
+        .add_service(raftline_api_grpc::redis::service(broker))
         .add_service(GatedService::for_clients(service, Arc::clone(broker)))
         .add_service(GatedService::for_clients(health, Arc::clone(broker)))
         .add_service(GatedService::for_clients(logins, Arc::clone(broker)))

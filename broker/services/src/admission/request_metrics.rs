@@ -1,6 +1,6 @@
 //! Lock-free counters of the rate, errors and duration of each request type.
 
-use crate::request::{BROKERS, ETCD, GRPC, HTTP, RequestContext, Work};
+use crate::request::{BROKERS, ETCD, GRPC, HTTP, REDIS, RequestContext, Work};
 use raftline_engine::telemetry::counters::{Count, Distribution};
 use raftline_engine::telemetry::trace::Trace;
 use raftline_proto::time::Monotonic;
@@ -60,6 +60,7 @@ fn api_index(request: &RequestContext) -> usize {
         HTTP => 2,
         BROKERS => 3,
         ETCD => 4,
+        REDIS => 5,
         _ => 0,
     }
 }
@@ -68,7 +69,7 @@ fn api_index(request: &RequestContext) -> usize {
 const TRACE_PAUSE: Duration = Duration::from_millis(10);
 
 /// The values of the `door` metric label, which names the API that received a request.
-pub(crate) const API_LABELS: [&str; 5] = ["kafka", "grpc", "http", "brokers", "etcd"];
+pub(crate) const API_LABELS: [&str; 6] = ["kafka", "grpc", "http", "brokers", "etcd", "redis"];
 
 /// The size of the hash table of request counters: several times the number of request types. Clients cannot add types,
 /// so it never fills up.

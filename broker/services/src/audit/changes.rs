@@ -33,6 +33,7 @@ pub(crate) fn of_command(command: &ControllerCommand) -> Vec<AuditedChange> {
         Command::AddPartitions { name, total, .. } => {
             one("add-partitions", topic(name), json!({ "total": total }))
         }
+        Command::SplitRegion { name, slot, .. } => one("split-region", topic(name), json!({ "slot": slot })),
         Command::PlacePartition { name, index, replicas, witness, .. } => {
             let details =
                 json!({ "partition": index.0, "replicas": ids(replicas), "witnesses": ids(witness) });

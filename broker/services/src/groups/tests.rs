@@ -143,8 +143,13 @@ impl FakeShard {
         };
         let links =
             EngineHandles { shards: self.shards.clone(), view, clock: Clock::start(), own: NodeId(1) };
-        let driver =
-            MachineDriver::new((TopicId(1), GROUP), links, &kind(&config), &MetadataImage::default(), inbox);
+        let driver = MachineDriver::new(
+            (TopicId(1), GROUP),
+            links,
+            &kind(&config),
+            Groups::new(config.clone()),
+            inbox,
+        );
         Coordinator { requests, ended: tokio::spawn(driver.run()) }
     }
 }

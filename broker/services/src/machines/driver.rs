@@ -12,7 +12,7 @@ use raftline_machines::machine::{Freshness, Machine};
 use raftline_machines::runtime::{Action, LogReply, LogRequest, Runtime, RuntimeEvent, Ticket};
 use raftline_proto::ids::{GroupId, TopicId};
 use raftline_raft::types::Role;
-use raftline_shard::image::{MetadataImage, Topics};
+use raftline_shard::image::Topics;
 use raftline_shard::types::{ProduceError, RequestId};
 use std::sync::Arc;
 use std::time::Duration;
@@ -68,11 +68,11 @@ impl<M: Machine> MachineDriver<M> {
         (topic, group): (TopicId, GroupId),
         links: EngineHandles,
         kind: &MachineKind<M>,
-        image: &MetadataImage,
+        machine: M,
         inbox: mpsc::Receiver<QueuedRequest<M>>,
     ) -> Self {
         let mut actions = Vec::new();
-        let runtime = Runtime::new((kind.make)(image), kind.pace, links.clock.now(), &mut actions);
+        let runtime = Runtime::new(machine, kind.pace, links.clock.now(), &mut actions);
         let (reply_sender, replies) = mpsc::unbounded_channel();
         let (call_sender, call_results) = mpsc::unbounded_channel();
         Self {
@@ -136,6 +136,7 @@ impl<M: Machine> MachineDriver<M> {
         }
         self.refresh_topics();
         let now = self.links.clock.now();
+        self.runtime.check_clock(now, self.links.view.is_clock_doubted());
         for QueuedRequest { request, freshness, answer } in requests.drain(..) {
             self.next_request += 1;
             self.waiting.insert(RequestId(self.next_request), answer);

@@ -65,6 +65,11 @@ impl MachineRouter {
         }
     }
 
+    /// Pauses until the metadata or a leader changes, but only briefly.
+    pub(crate) async fn wait_for_change(&self) {
+        self.forwarder.wait_for_change().await;
+    }
+
     /// Sends an encoded request to a partition's state machine on another broker, and returns the encoded answer.
     pub(crate) async fn forward(
         &self,

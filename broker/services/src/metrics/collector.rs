@@ -167,6 +167,7 @@ impl Metrics {
         let budgets = &self.sources.budgets;
         for (name, permits, bytes_max, permit_bytes) in [
             ("produce", &budgets.produce, limits::PRODUCE_KIBIBYTES_MAX << 10, 1024),
+            ("redis_replies", &budgets.redis_replies, limits::REDIS_REPLIES_KIBIBYTES << 10, 1024),
             ("grpc_read_ahead", &budgets.read_ahead, limits::READ_AHEAD_BYTES, limits::READ_AHEAD_STEP_BYTES),
         ] {
             let used = bytes_max.saturating_sub(permits.available_permits() * permit_bytes);
@@ -176,6 +177,7 @@ impl Metrics {
             ("kafka_frames", &budgets.kafka_frames),
             ("grpc_messages", &budgets.grpc_messages),
             ("http_bodies", &budgets.http_bodies),
+            ("redis_commands", &budgets.redis_commands),
         ] {
             found.budget(name, budget.used() as u64, budget.capacity() as u64);
         }

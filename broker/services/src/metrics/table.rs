@@ -31,7 +31,7 @@ const fn key(
 }
 
 /// All metrics, in output order.
-pub(crate) const METRICS: [MetricKey; 100] = [
+pub(crate) const METRICS: [MetricKey; 102] = [
     key("raftline_build_info", Gauge, &["version"], "Always 1. The label holds the broker's version."),
     key(
         "raftline_brokers",
@@ -138,7 +138,7 @@ pub(crate) const METRICS: [MetricKey; 100] = [
         Histogram,
         &["door", "work"],
         "Time from accepting a request until its response is ready, including the time that a fetch waits \
-         for records. The label `door` is the API: kafka, grpc, etcd, http or brokers. The label `work` is the \
+         for records. The label `door` is the API: kafka, grpc, etcd, redis, http or brokers. The label `work` is the \
          kind of request: produce, fetch, groups, describe or alter.",
     ),
     key(
@@ -213,7 +213,7 @@ pub(crate) const METRICS: [MetricKey; 100] = [
         "Memory in use, by purpose. Each purpose has its own limit, called a budget. produce: batches \
          waiting to be replicated. kafka_frames, grpc_messages, grpc_read_ahead and http_bodies: incoming \
          requests. inboxes: queues of the partition threads. peers: data for other brokers. reads: data for \
-         consumers. One batch can count in several budgets.",
+         consumers. redis_commands and redis_replies: large Redis commands, and replies that clients have not read. One batch can count in several budgets.",
     ),
     key(
         "raftline_memory_budget_max_bytes",
@@ -482,8 +482,15 @@ pub(crate) const METRICS: [MetricKey; 100] = [
         "raftline_table_bytes",
         Gauge,
         &["table"],
-        "Bytes that count against the table's quota. Only the largest tables get series.",
+        "Bytes that count against the table's quota; for a sharded table, those of its largest region on this broker. Only the largest tables get series.",
     ),
+    key(
+        "raftline_redis_commands_total",
+        Counter,
+        &[],
+        "Redis commands that this broker has passed to a table. A transaction counts once.",
+    ),
+    key("raftline_region_splits_total", Counter, &[], "Region splits that this broker has completed."),
     key("raftline_table_quota_bytes", Gauge, &["table"], "The table's raftline.table.quota.bytes."),
     key("raftline_table_keys", Gauge, &["table"], "Keys in this broker's replica of the table."),
     key("raftline_table_leases", Gauge, &["table"], "Leases in this broker's replica of the table."),

@@ -8,7 +8,7 @@ use super::situation::{at_most, find_topic};
 use super::topic_names::check_topic_name;
 use super::{
     access, brokers, feature_levels, internal_topics, leader_balance, reassignment, rebuilds, recovery,
-    schemas,
+    schemas, splits,
 };
 use crate::image::MetadataImage;
 use crate::limits::{CLUSTER_PARTITIONS_MAX, PRODUCER_IDS_BLOCK};
@@ -53,6 +53,17 @@ pub fn plan(situation: Situation<'_>, command: &ControllerCommand) -> Plan {
         ControllerCommand::AlterTopic { name, configs } => alter_topic(image, name, configs),
         ControllerCommand::AddPartitions { name, total, assignment } => {
             add_partitions(situation, name, *total, assignment)
+        }
+        ControllerCommand::SplitRegion { name, id, slot, phase } => {
+            let topic =
+                image.topics.get(*id).ok_or_else(|| ControllerError::UnknownTopic { name: name.clone() })?;
+            splits::plan(topic, (*slot, *phase), || {
+                check_total(image, 1)?;
+                let replication =
+                    check_replication(image, name, u32::try_from(topic.replication()).unwrap_or(u32::MAX))?;
+                let partitions = place(image, |node| situation.fitness(node), 1, replication);
+                check_capacity(situation, &partitions).map(|()| partitions)
+            })
         }
         ControllerCommand::PlacePartition { name, index, replicas, witness, pinning } => {
             let (mut records, reply) = reassignment::place(situation, name, *index, replicas, *witness)?;

@@ -180,9 +180,9 @@ pub(super) const RAFTLINE_TABLE: ConfigKey = key(
     "raftline.table",
     Text,
     Value("none"),
-    Words(&["none", "etcd"]),
-    "Set to etcd when a topic is created to make it a table: a key-value store that etcd's API serves. It \
-     cannot be changed later.",
+    Words(&["none", "etcd", "redis", "redis-sharded"]),
+    "Makes a new topic a key-value table. etcd: a table for etcd's API. redis: a table for Redis' protocol. \
+     redis-sharded: a Redis table whose partitions are regions that can split. It cannot be changed later.",
 );
 
 pub(super) const RAFTLINE_TABLE_QUOTA_BYTES: ConfigKey = key(
@@ -191,7 +191,25 @@ pub(super) const RAFTLINE_TABLE_QUOTA_BYTES: ConfigKey = key(
     Value("1073741824"),
     Integer { min: 1, max: i64::MAX },
     "The size limit of a table's keys and values, with 100 bytes added for each key and lease. Above it, writes \
-     that grow the table are rejected. Other topics ignore it.",
+     that grow the table are rejected. In a sharded table it applies to each region. Other topics ignore it.",
+);
+
+pub(super) const RAFTLINE_TABLE_REGION_BYTES: ConfigKey = key(
+    "raftline.table.region.bytes",
+    Long,
+    Value("268435456"),
+    Integer { min: 1 << 16, max: i64::MAX },
+    "The size above which a region of a sharded table splits by itself. Keep it well below \
+     raftline.table.quota.bytes. Other topics ignore it.",
+);
+
+pub(super) const RAFTLINE_TABLE_REGIONS: ConfigKey = key(
+    "raftline.table.regions",
+    Text,
+    Value(""),
+    Free("the list that the controller maintains"),
+    "The first hash slot of each partition of a sharded table. A plus sign marks a region that a split is still \
+     filling. It is read-only.",
 );
 
 /// The config that controls whether compressed batches are validated. It may be set at any feature level. That is safe
@@ -241,7 +259,7 @@ pub(super) const SEGMENT_MS: ConfigKey = key(
 );
 
 /// All topic configs, sorted by name.
-pub const CONFIG_KEYS: [ConfigKey; 41] = [
+pub const CONFIG_KEYS: [ConfigKey; 43] = [
     CLEANUP_POLICY,
     key(
         "compression.gzip.level",
@@ -352,6 +370,8 @@ pub const CONFIG_KEYS: [ConfigKey; 41] = [
     RAFTLINE_DURABILITY,
     RAFTLINE_TABLE,
     RAFTLINE_TABLE_QUOTA_BYTES,
+    RAFTLINE_TABLE_REGION_BYTES,
+    RAFTLINE_TABLE_REGIONS,
     RAFTLINE_VALIDATE_COMPRESSED,
     only(
         "remote.log.copy.disable",

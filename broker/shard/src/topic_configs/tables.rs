@@ -1,11 +1,13 @@
 //! The rules for a topic that is a table. Its log is the table's only durable copy, so the configs that could lose
 //! records are fixed.
 
+use super::regions::RegionMap;
 use super::table::{
     CLEANUP_POLICY, MAX_MESSAGE_BYTES, MIN_COMPACTION_LAG_MS, RAFTLINE_TABLE, RAFTLINE_TABLE_QUOTA_BYTES,
+    RAFTLINE_TABLE_REGION_BYTES, RAFTLINE_TABLE_REGIONS,
 };
 use super::{ConfigKey, invalid};
-use crate::limits::TABLES_LEVEL;
+use crate::limits::{REDIS_LEVEL, REGIONS_MAX, TABLES_LEVEL};
 use crate::types::{ConfigFault, ControllerError};
 use crate::upgrade_hint::upgrade_hint;
 use alloc::borrow::ToOwned;
@@ -16,16 +18,54 @@ use raftline_proto::limits::BATCH_BYTES_MAX;
 
 type Configs = BTreeMap<String, String>;
 
-/// Returns whether a topic with these configs is a table.
-#[must_use]
-pub fn is_table(configs: &Configs) -> bool {
-    configs.get(RAFTLINE_TABLE.name).is_some_and(|kind| kind.trim() == ETCD)
+/// The API that a table serves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TableKind {
+    Etcd,
+    Redis,
+    /// A Redis table whose partitions are regions.
+    ShardedRedis,
 }
 
-/// Returns the one config that makes a new topic a table.
+impl TableKind {
+    /// Returns the kind of a topic with these configs, or `None` if the topic is not a table.
+    #[must_use]
+    pub fn of(configs: &Configs) -> Option<Self> {
+        let word = configs.get(RAFTLINE_TABLE.name)?.trim();
+        [Self::Etcd, Self::Redis, Self::ShardedRedis].into_iter().find(|kind| kind.word() == word)
+    }
+
+    /// Returns the one config that makes a new topic such a table.
+    #[must_use]
+    pub fn configs(self) -> Configs {
+        [(RAFTLINE_TABLE.name.to_owned(), self.word().to_owned())].into()
+    }
+
+    /// Returns true for both kinds of Redis table.
+    #[must_use]
+    pub fn is_redis(self) -> bool {
+        self != Self::Etcd
+    }
+
+    const fn word(self) -> &'static str {
+        match self {
+            Self::Etcd => "etcd",
+            Self::Redis => "redis",
+            Self::ShardedRedis => "redis-sharded",
+        }
+    }
+}
+
+/// Returns whether a topic with these configs is a table of any kind.
 #[must_use]
-pub fn table_configs() -> Configs {
-    [(RAFTLINE_TABLE.name.to_owned(), ETCD.to_owned())].into()
+pub fn is_table(configs: &Configs) -> bool {
+    TableKind::of(configs).is_some()
+}
+
+/// Returns the size above which a region splits.
+#[must_use]
+pub fn region_bytes(configs: &Configs) -> u64 {
+    RAFTLINE_TABLE_REGION_BYTES.integer(configs).unwrap_or_default().unsigned_abs()
 }
 
 /// Returns the size limit of a table's contents.
@@ -44,14 +84,21 @@ pub(crate) fn completed(
     partitions: u32,
     feature_level: u32,
 ) -> Result<Configs, ControllerError> {
+    check_regions_unchanged(&Configs::new(), configs)?;
     let mut configs = configs.clone();
-    if !is_table(&configs) {
-        return Ok(configs);
+    let Some(kind) = TableKind::of(&configs) else { return Ok(configs) };
+    let level = if kind.is_redis() { REDIS_LEVEL } else { TABLES_LEVEL };
+    if feature_level < level {
+        return Err(refusal(&RAFTLINE_TABLE, &configs, upgrade_hint(level, feature_level)));
     }
-    if feature_level < TABLES_LEVEL {
-        return Err(refusal(&RAFTLINE_TABLE, &configs, upgrade_hint(TABLES_LEVEL, feature_level)));
+    if kind == TableKind::ShardedRedis {
+        let too_many =
+            ControllerError::InvalidPartitions { asked: partitions, min: 1, max: REGIONS_MAX.into() };
+        let count = u16::try_from(partitions).ok().filter(|count| *count <= REGIONS_MAX).ok_or(too_many)?;
+        RegionMap::even(count).store(&mut configs);
+    } else {
+        check_partitions(&configs, partitions)?;
     }
-    check_partitions(&configs, partitions)?;
     for (key, value) in required().into_iter().chain([(MIN_COMPACTION_LAG_MS, "300000".to_owned())]) {
         configs.entry(key.name.to_owned()).or_insert(value);
     }
@@ -64,7 +111,8 @@ pub(crate) fn completed(
 /// # Errors
 /// Fails if the topic would become a table or stop being one, or a table would lose a required config.
 pub(crate) fn check_altered(before: &Configs, after: &Configs) -> Result<(), ControllerError> {
-    if is_table(before) != is_table(after) {
+    check_regions_unchanged(before, after)?;
+    if TableKind::of(before) != TableKind::of(after) {
         let why = "this config cannot be changed after a topic is created. Create a new topic or table \
             instead";
         return Err(refusal(&RAFTLINE_TABLE, after, why.to_owned()));
@@ -84,9 +132,19 @@ pub(crate) fn check_partitions(configs: &Configs, partitions: u32) -> Result<(),
     if partitions == 1 || !is_table(configs) {
         return Ok(());
     }
-    let why = "a table has exactly one partition, so that all its changes are ordered. To spread the load, create \
-         more tables instead";
+    let why = if TableKind::of(configs) == Some(TableKind::ShardedRedis) {
+        "a sharded table gains partitions only when its regions split. Use `raftline table split` instead"
+    } else {
+        "a table has exactly one partition, so that all its changes are ordered. To spread the load, create \
+         more tables instead"
+    };
     Err(ControllerError::InvalidAssignment { why: why.to_owned() })
+}
+
+fn check_regions_unchanged(before: &Configs, after: &Configs) -> Result<(), ControllerError> {
+    let [old, new] = [before, after].map(|it| it.get(RAFTLINE_TABLE_REGIONS.name).map_or("", String::as_str));
+    let why = "the controller maintains this config. To add a region, use `raftline table split`";
+    if old == new { Ok(()) } else { Err(refusal(&RAFTLINE_TABLE_REGIONS, after, why.to_owned())) }
 }
 
 fn required() -> [(ConfigKey, String); 2] {
@@ -96,8 +154,6 @@ fn required() -> [(ConfigKey, String); 2] {
 fn refusal(key: &ConfigKey, configs: &Configs, why: String) -> ControllerError {
     invalid(key.name, configs.get(key.name).map_or("(default)", String::as_str), ConfigFault::Value(why))
 }
-
-const ETCD: &str = "etcd";
 
 #[cfg(test)]
 mod tests {
@@ -112,9 +168,9 @@ mod tests {
     fn a_table_needs_its_feature_level_one_partition_and_compaction() {
         let refused =
             |configs, partitions, level| completed(&configs, partitions, level).unwrap_err().to_string();
-        assert!(refused(table_configs(), 1, TABLES_LEVEL - 1).contains("upgrade finalize"));
-        assert!(refused(table_configs(), 2, TABLES_LEVEL).contains("exactly one partition"));
-        let deleting = with(table_configs(), "cleanup.policy", "compact,delete");
+        assert!(refused(TableKind::Etcd.configs(), 1, TABLES_LEVEL - 1).contains("upgrade finalize"));
+        assert!(refused(TableKind::Etcd.configs(), 2, TABLES_LEVEL).contains("exactly one partition"));
+        let deleting = with(TableKind::Etcd.configs(), "cleanup.policy", "compact,delete");
         assert!(refused(deleting, 1, TABLES_LEVEL).contains("a table needs the value compact"));
         let plain = with(Configs::new(), "raftline.table", "none");
         assert_eq!(completed(&plain, 6, 1), Ok(plain));
@@ -122,7 +178,7 @@ mod tests {
 
     #[test]
     fn a_table_stays_a_compacted_table() {
-        let table = completed(&table_configs(), 1, TABLES_LEVEL).unwrap();
+        let table = completed(&TableKind::Etcd.configs(), 1, TABLES_LEVEL).unwrap();
         assert_eq!(check_altered(&table, &with(table.clone(), "raftline.table.quota.bytes", "5")), Ok(()));
         for (name, value) in
             [("raftline.table", "none"), ("cleanup.policy", "delete"), ("max.message.bytes", "9")]

@@ -66,6 +66,14 @@ pub enum ControllerCommand {
         /// Each new partition's replicas. If empty, the controller places them.
         assignment: Vec<Vec<NodeId>>,
     },
+    /// Begins or commits the split of a sharded table's region.
+    SplitRegion {
+        name: String,
+        id: TopicId,
+        /// The first slot of the new region.
+        slot: u16,
+        phase: SplitPhase,
+    },
     /// Reassigns a partition's replicas.
     PlacePartition {
         name: String,
@@ -235,6 +243,15 @@ pub enum ControllerReply {
     Through(Index),
 }
 
+/// One of the two metadata changes of a split.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SplitPhase {
+    /// Adds the new partition, which owns no slots yet.
+    Begin,
+    /// Routes the slots to the new partition, which must have all their data.
+    Commit,
+}
+
 /// Why a controller command failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ControllerError {
@@ -289,6 +306,8 @@ pub enum ControllerError {
         /// not counted.
         brokers: u32,
     },
+    /// A region cannot be split.
+    InvalidSplit { why: String },
     /// The requested replica assignment is not possible.
     InvalidAssignment {
         /// A description of the problem.
@@ -426,6 +445,7 @@ impl fmt::Display for ControllerError {
             Self::InvalidAssignment { why } => {
                 write!(formatter, "invalid replica assignment: {why}")
             }
+            Self::InvalidSplit { why } => write!(formatter, "cannot split the region: {why}"),
             Self::InvalidFeatureLevel { why } => formatter.write_str(why),
             Self::InvalidReplication { asked, brokers } => write!(
                 formatter,

@@ -82,6 +82,7 @@ impl Admin {
                 | ControllerError::InternalTopic { .. }
                 | ControllerError::InvalidPartitions { .. }
                 | ControllerError::InvalidAssignment { .. }
+                | ControllerError::InvalidSplit { .. }
                 | ControllerError::InvalidConfig { .. }
                 | ControllerError::InvalidFeatureLevel { .. }
                 | ControllerError::BrokerFull { .. }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::Plan;
+use super::{Family, Fault, Plan};
 use crate::random::{Odds, Random};
 
 /// The settings of two consumer groups, one per protocol, that read the first topic.
@@ -29,6 +29,23 @@ pub struct TableLoad {
     pub pause: Duration,
     /// The table's `delete.retention.ms`.
     pub tombstone_ms: u64,
+}
+
+/// The settings of a sharded Redis table and its clients.
+#[derive(Clone, Copy, Debug)]
+pub struct RedisLoad {
+    /// The highest number that is used as a hash tag.
+    pub tags: u64,
+    /// The mean pause between two requests of a client.
+    pub pause: Duration,
+    /// The table's `delete.retention.ms`.
+    pub tombstone_ms: u64,
+    /// The size of one page of a split's copy.
+    pub page_bytes: u64,
+    /// Whether leaders fail during the steps of a split.
+    pub fails_leaders: bool,
+    /// Whether a key of each hash tag has a time to live.
+    pub has_expiry: bool,
 }
 
 /// The settings of the transactional applications, which write to all topics of the plan.
@@ -68,6 +85,24 @@ impl Plan {
             repeats: Odds::percent(*rng.pick(&[0, 2, 5, 15]).expect("not empty")),
         });
         self.grouping = self.grouping.or(Some(Grouping { members: 0, ..self.draw_grouping(rng) }));
+        let interval = rng.span(Duration::from_millis(100), Duration::from_millis(500));
+        self.timings.retention_interval = self.timings.retention_interval.min(interval);
+    }
+
+    /// In some runs without another table, adds a Redis table that is split repeatedly.
+    pub(super) fn draw_redis(&mut self, rng: &mut Random) {
+        if self.is_watched || self.upkeep.table.is_some() || !rng.hit(Odds::percent(30)) {
+            return;
+        }
+        self.upkeep.redis = Some(RedisLoad {
+            tags: rng.between(1, 8),
+            pause: self.load.pause.min(rng.span(Duration::from_millis(30), Duration::from_millis(150))),
+            tombstone_ms: *rng.pick(&[0, 0, 300]).expect("not empty"),
+            page_bytes: rng.between(500, 3000),
+            fails_leaders: self.family == Family::Adversarial && self.nodes > 1,
+            // A key that is written while a clock is far ahead would not expire within the run.
+            has_expiry: !self.has(Fault::ClockJump),
+        });
         let interval = rng.span(Duration::from_millis(100), Duration::from_millis(500));
         self.timings.retention_interval = self.timings.retention_interval.min(interval);
     }

@@ -79,6 +79,7 @@ impl World {
             .chain(internal)
             .chain(self.transaction_state_creation(replication))
             .chain(self.table_creation(replication))
+            .chain(self.redis_creation(replication))
             .collect();
         self.add_client(Client::Admin(Admin::new(commands)));
         self.add_client(Client::Admin(Admin::new([])));
@@ -92,6 +93,7 @@ impl World {
         }
         self.add_members();
         self.add_table_users();
+        self.add_redis_users();
         if [Fault::LostDisk, Fault::LostMajority, Fault::LostBrokers, Fault::LostFounder]
             .into_iter()
             .any(|fault| self.plan.has(fault))

@@ -18,10 +18,11 @@ use raftline_shard::topic_configs::Cleanup;
 use raftline_shard::topic_configs::tables::is_table;
 use raftline_shard::types::{
     ControllerCommand, ControllerReply, Durability, EmptyFetch, Event, FetchError, FetchRequest,
-    Precondition, ProduceError, ProduceRequest, Reply, RequestId, ServedBy,
+    Precondition, ProduceError, ProduceRequest, Reply, RequestId, ServedBy, SplitPhase,
 };
 
 use super::machines::MachineInput;
+use super::redis::REDIS_TOPIC;
 use super::requests::{FetchInfo, GroupCommit, Pending, RequestInfo, Requester, committed_by};
 use super::{Step, World};
 use crate::clients::topic_admin::FIRST_EXTRA_TOPIC;
@@ -224,6 +225,7 @@ impl World {
             timeout: users.load.patience,
             faults_ended: self.faults_ended_at.is_some(),
             schemas: users.schemas.1.clone(),
+            redis_table: users.image.topics.get(REDIS_TOPIC).cloned(),
         };
         let mut wishes = ClientOutput::default();
         let Some(client) = users.clients.get_mut(number) else { return };
@@ -234,9 +236,17 @@ impl World {
         }
         for call in wishes.calls {
             // Never delay group requests: a late commit would move the offset back, as it does in Kafka.
+            // A split that began late would disturb the final checks.
             let straggles = self.faults_ended_at.is_none()
                 && self.users.rng.hit(self.users.load.straggler)
-                && !matches!(call.ask, Request::Group(_));
+                && !matches!(
+                    call.ask,
+                    Request::Group(_)
+                        | Request::Controller(ControllerCommand::SplitRegion {
+                            phase: SplitPhase::Begin,
+                            ..
+                        })
+                );
             let delay = self.users.delay();
             let at = if straggles {
                 now + self.users.rng.span(delay, Duration::from_secs(4))
@@ -262,8 +272,10 @@ impl World {
             self.send_back(client, to, tag, None);
             return;
         };
-        if matches!(ask, Request::Group(_) | Request::Table(_) | Request::Transactional(_))
-            && node.paused_until > now
+        if matches!(
+            ask,
+            Request::Group(_) | Request::Table(_) | Request::Region(_) | Request::Transactional(_)
+        ) && node.paused_until > now
         {
             // Hold the request until the node resumes, and keep later ones behind it.
             let resumed =
@@ -320,6 +332,7 @@ impl World {
                 (self.shard_of(group), RequestInfo::Offset { group, query }, event)
             }
             Request::Controller(command) => {
+                self.note_split_command(life, &command);
                 (0, RequestInfo::Other, Event::ControllerCommand { request, command, deadline })
             }
             Request::Delete { group, up_to } => {
@@ -334,6 +347,10 @@ impl World {
                 self.add_pending(request, asker(None), life, RequestInfo::Other);
                 self.ask_table(life, request, *operation);
                 return;
+            }
+            Request::Region(call) => {
+                self.add_pending(request, asker(None), life, RequestInfo::Other);
+                return self.ask_region(life, request, *call);
             }
             Request::Group(asked) => {
                 let commits = committed_by(&asked);

@@ -180,6 +180,9 @@ impl World {
                 }
                 Client::Member(member) if !member.is_done() => return Some(member.describe()),
                 Client::TableUser(user) if user.unserved().is_some() => return user.unserved(),
+                Client::RedisUser(user) if !user.is_done() => {
+                    return Some(format!("{user:?} has not been served"));
+                }
                 Client::TransactionalApp(app) if app.unfinished().is_some() => return app.unfinished(),
                 Client::Registrar(registrar) => {
                     if let Some(missing) = registrar.missing(&self.users.image().schemas) {
@@ -189,6 +192,7 @@ impl World {
                 Client::Producer(_)
                 | Client::Member(_)
                 | Client::TableUser(_)
+                | Client::RedisUser(_)
                 | Client::TransactionalApp(_)
                 | Client::Admin(_)
                 | Client::RecordDeleter(_)
@@ -214,6 +218,7 @@ impl World {
             .or_else(|| self.undetected_corruption())
             .or_else(|| self.uncompacted())
             .or_else(|| self.unsettled_table())
+            .or_else(|| self.unsettled_region())
             .or_else(|| self.incomplete_transaction())
     }
 

@@ -8,7 +8,7 @@ use raftline_machines::consumer_groups::limits::GroupsConfig;
 use raftline_machines::consumer_groups::types::{Answer, GroupRequest, GroupResponse, OffsetFetch};
 use raftline_machines::machine::RuntimeConfig;
 use raftline_machines::runtime::RuntimeEvent;
-use raftline_proto::ids::GroupId;
+use raftline_proto::ids::{GroupId, PartitionIndex};
 use raftline_shard::controller::internal_topics::GROUPS;
 use raftline_shard::image::{MetadataImage, TopicImage};
 use raftline_shard::types::RequestId;
@@ -33,7 +33,7 @@ impl Simulated for Groups {
         topic.name == GROUPS.name
     }
 
-    fn create(plan: &Plan, _: &MetadataImage) -> Option<(Self, RuntimeConfig)> {
+    fn create(plan: &Plan, _: &MetadataImage, _: PartitionIndex) -> Option<(Self, RuntimeConfig)> {
         let config = config(plan.grouping?);
         let pace = config.runtime_config();
         Some((Self::new(config), pace))

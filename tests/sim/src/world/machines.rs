@@ -10,10 +10,11 @@ use raftline_executor::machine_log;
 use raftline_executor::payload::{OutReply, Payload};
 use raftline_machines::consumer_groups::Groups;
 use raftline_machines::machine::{EncodedRecord, Freshness, Machine, RuntimeConfig};
+use raftline_machines::redis::Region;
 use raftline_machines::runtime::{Action, Actions, LogReply, LogRequest, Runtime, RuntimeEvent, Ticket};
 use raftline_machines::tables::Table;
 use raftline_machines::transactions::Transactions;
-use raftline_proto::ids::{GroupId, NodeId, Term};
+use raftline_proto::ids::{GroupId, NodeId, PartitionIndex, Term};
 use raftline_proto::time::{Monotonic, Now};
 use raftline_raft::types::Role;
 use raftline_shard::image::{MetadataImage, TopicImage, Topics};
@@ -34,7 +35,8 @@ pub(super) trait Simulated: Machine + Sized {
 
     fn is_bound_to(topic: &TopicImage) -> bool;
 
-    fn create(plan: &Plan, image: &MetadataImage) -> Option<(Self, RuntimeConfig)>;
+    fn create(plan: &Plan, image: &MetadataImage, partition: PartitionIndex)
+    -> Option<(Self, RuntimeConfig)>;
 
     /// Reports an answer to the checkers, and sends it to its client.
     fn respond(world: &mut World, life: Life, request: RequestId, answer: Self::Answer);
@@ -57,6 +59,7 @@ pub struct Machines {
     roles: BTreeMap<GroupId, Leadership>,
     pub(super) groups: BTreeMap<GroupId, HostedMachine<Groups>>,
     pub(super) tables: BTreeMap<GroupId, HostedMachine<Table>>,
+    pub(super) regions: BTreeMap<GroupId, HostedMachine<Region>>,
     pub(super) transactions: BTreeMap<GroupId, HostedMachine<Transactions>>,
 }
 
@@ -65,7 +68,12 @@ type Leadership = (Term, Option<NodeId>, Role);
 
 impl fmt::Debug for Machines {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let groups = self.groups.keys().chain(self.tables.keys()).chain(self.transactions.keys());
+        let groups = self
+            .groups
+            .keys()
+            .chain(self.tables.keys())
+            .chain(self.regions.keys())
+            .chain(self.transactions.keys());
         formatter.debug_list().entries(groups).finish()
     }
 }
@@ -131,6 +139,7 @@ impl World {
     fn update_machines(&mut self, life: Life) {
         self.reconcile::<Groups>(life);
         self.reconcile::<Table>(life);
+        self.reconcile::<Region>(life);
         self.reconcile::<Transactions>(life);
     }
 
@@ -138,7 +147,7 @@ impl World {
     fn reconcile<M: Simulated>(&mut self, life: Life) {
         let Some(image) = self.machines(life).and_then(|machines| machines.image.clone()) else { return };
         for topic in image.topics.iter().filter(|topic| M::is_bound_to(topic)) {
-            for partition in &topic.partitions {
+            for (index, partition) in (0..).map(PartitionIndex).zip(&topic.partitions) {
                 let group = partition.group;
                 let leadership = self.machines(life).and_then(|machines| machines.roles.get(&group).copied());
                 let elected = leadership.and_then(|(term, _, role)| (role == Role::Leader).then_some(term));
@@ -147,7 +156,7 @@ impl World {
                     continue;
                 }
                 if self.hosted::<M>(life, group).is_none() {
-                    self.start_machine::<M>(life, group, &image);
+                    self.start_machine::<M>(life, (group, index), &image);
                 }
                 self.with_machine::<M>(life, group, |hosted, now, actions| {
                     hosted.runtime.configure(&topic.configs);
@@ -164,8 +173,14 @@ impl World {
         }
     }
 
-    fn start_machine<M: Simulated>(&mut self, life: Life, group: GroupId, image: &MetadataImage) {
-        let (Some((machine, pace)), Some(now)) = (M::create(&self.plan, image), self.clocks(life)) else {
+    fn start_machine<M: Simulated>(
+        &mut self,
+        life: Life,
+        (group, index): (GroupId, PartitionIndex),
+        image: &MetadataImage,
+    ) {
+        let (Some((machine, pace)), Some(now)) = (M::create(&self.plan, image, index), self.clocks(life))
+        else {
             return;
         };
         let mut actions = Vec::new();
@@ -188,7 +203,7 @@ impl World {
         }
     }
 
-    /// Passes a client's request to the node's machine of this type. A run has at most one partition of each type.
+    /// Passes a client's request to the node's only machine of this type.
     pub(super) fn ask_machine<M: Simulated>(
         &mut self,
         life: Life,
@@ -196,10 +211,25 @@ impl World {
         request: M::Request,
         freshness: Freshness,
     ) {
-        match self.machines(life).and_then(|machines| M::running(machines).keys().next().copied()) {
+        let group = self.machines(life).and_then(|machines| M::running(machines).keys().next().copied());
+        self.ask_machine_of::<M>(life, group, id, request, freshness);
+    }
+
+    /// Passes a client's request to the node's machine for a partition, if it has one.
+    pub(super) fn ask_machine_of<M: Simulated>(
+        &mut self,
+        life: Life,
+        group: Option<GroupId>,
+        id: RequestId,
+        request: M::Request,
+        freshness: Freshness,
+    ) {
+        let is_doubted = self.is_clock_doubted(life);
+        match group.filter(|group| self.hosted::<M>(life, *group).is_some()) {
             None => M::respond(self, life, id, M::not_leader_answer()),
             Some(group) => self.with_machine::<M>(life, group, |hosted, now, actions| {
                 hosted.waiting.insert(id);
+                hosted.runtime.check_clock(now, is_doubted);
                 hosted.runtime.handle_request(now, id, request, freshness, actions);
             }),
         }
@@ -219,15 +249,21 @@ impl World {
             self.heap.push(resumed, Step::MachineInput { life, group, number, input });
             return;
         }
-        let is_doubted =
-            node.process.as_ref().is_some_and(|process| process.heartbeat.clock_doubt().is_some());
+        let is_doubted = self.is_clock_doubted(life);
         if self.hosted::<Groups>(life, group).is_some_and(|hosted| hosted.number == number) {
             self.handle_input::<Groups>(life, group, input, is_doubted);
         } else if self.hosted::<Table>(life, group).is_some_and(|hosted| hosted.number == number) {
             self.handle_input::<Table>(life, group, input, is_doubted);
+        } else if self.hosted::<Region>(life, group).is_some_and(|hosted| hosted.number == number) {
+            self.handle_input::<Region>(life, group, input, is_doubted);
         } else if self.hosted::<Transactions>(life, group).is_some_and(|hosted| hosted.number == number) {
             self.handle_input::<Transactions>(life, group, input, is_doubted);
         }
+    }
+
+    fn is_clock_doubted(&self, life: Life) -> bool {
+        let process = self.nodes.get(&life.node).and_then(|node| node.process.as_ref());
+        process.is_some_and(|process| process.heartbeat.clock_doubt().is_some())
     }
 
     fn handle_input<M: Simulated>(

@@ -8,9 +8,9 @@ use raftline_machines::runtime::RuntimeEvent;
 use raftline_machines::tables::{
     MemoryBudget, Operation, Outcome, Table, TableAnswer, TableError, freshness,
 };
-use raftline_proto::ids::{GroupId, TopicId};
+use raftline_proto::ids::{GroupId, PartitionIndex, TopicId};
 use raftline_shard::image::{MetadataImage, TopicImage};
-use raftline_shard::topic_configs::tables::{is_table, table_configs};
+use raftline_shard::topic_configs::tables::TableKind;
 use raftline_shard::types::{ControllerCommand, RequestId};
 
 use super::World;
@@ -29,10 +29,10 @@ impl Simulated for Table {
     }
 
     fn is_bound_to(topic: &TopicImage) -> bool {
-        is_table(&topic.configs)
+        TableKind::of(&topic.configs) == Some(TableKind::Etcd)
     }
 
-    fn create(plan: &Plan, image: &MetadataImage) -> Option<(Self, RuntimeConfig)> {
+    fn create(plan: &Plan, image: &MetadataImage, _: PartitionIndex) -> Option<(Self, RuntimeConfig)> {
         let table = Self::new(image.cluster.as_ref()?.0.0, Arc::new(MemoryBudget::new(u64::MAX)));
         Some((table, RuntimeConfig { append_timeout: plan.load.patience / 2, snapshot_after: u64::MAX }))
     }
@@ -66,27 +66,42 @@ impl Simulated for Table {
     }
 }
 
+/// Returns the command that creates a table whose log is compacted as early as possible.
+pub(super) fn table_creation(
+    (id, name): (TopicId, &str),
+    kind: TableKind,
+    replication: u32,
+    tombstone_ms: u64,
+) -> ControllerCommand {
+    let configs = [
+        ("segment.bytes", "4096".to_owned()),
+        ("delete.retention.ms", tombstone_ms.to_string()),
+        ("min.compaction.lag.ms", "0".to_owned()),
+        ("min.cleanable.dirty.ratio", "0".to_owned()),
+    ];
+    ControllerCommand::CreateTopic {
+        id,
+        name: name.to_owned(),
+        partitions: None,
+        replication: Some(replication),
+        configs: configs
+            .map(|(name, value)| (name.to_owned(), value))
+            .into_iter()
+            .chain(kind.configs())
+            .collect(),
+        assignment: Vec::new(),
+    }
+}
+
 impl World {
-    /// Returns the command that creates the run's table, if it has one. Its log is compacted as early as possible.
+    /// Returns the command that creates the run's etcd table, if it has one.
     pub(super) fn table_creation(&self, replication: u32) -> Option<ControllerCommand> {
-        let configs = [
-            ("segment.bytes", "4096".to_owned()),
-            ("delete.retention.ms", self.plan.upkeep.table?.tombstone_ms.to_string()),
-            ("min.compaction.lag.ms", "0".to_owned()),
-            ("min.cleanable.dirty.ratio", "0".to_owned()),
-        ];
-        Some(ControllerCommand::CreateTopic {
-            id: TopicId(1001),
-            name: "table".to_owned(),
-            partitions: None,
-            replication: Some(replication),
-            configs: configs
-                .map(|(name, value)| (name.to_owned(), value))
-                .into_iter()
-                .chain(table_configs())
-                .collect(),
-            assignment: Vec::new(),
-        })
+        Some(table_creation(
+            (TopicId(1001), "table"),
+            TableKind::Etcd,
+            replication,
+            self.plan.upkeep.table?.tombstone_ms,
+        ))
     }
 
     pub(super) fn add_table_users(&mut self) {

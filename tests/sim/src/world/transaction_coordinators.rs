@@ -9,7 +9,7 @@ use raftline_machines::transactions::Transactions;
 use raftline_machines::transactions::limits::{RUNTIME, TransactionsConfig};
 use raftline_machines::transactions::record::{Participant, Transaction};
 use raftline_machines::transactions::types::{TransactionAnswer, TransactionRequest};
-use raftline_proto::ids::{GroupId, ProducerId, TopicId};
+use raftline_proto::ids::{GroupId, PartitionIndex, ProducerId, TopicId};
 use raftline_shard::controller::internal_topics::{GROUPS, TRANSACTIONS};
 use raftline_shard::image::{MetadataImage, TopicImage};
 use raftline_shard::topic_configs::Cleanup;
@@ -39,7 +39,7 @@ impl Simulated for Transactions {
         topic.name == TRANSACTIONS.name
     }
 
-    fn create(plan: &Plan, _: &MetadataImage) -> Option<(Self, RuntimeConfig)> {
+    fn create(plan: &Plan, _: &MetadataImage, _: PartitionIndex) -> Option<(Self, RuntimeConfig)> {
         let pace = RuntimeConfig { append_timeout: plan.load.patience, ..RUNTIME };
         Some((Self::new(TransactionsConfig::default(), Arc::default()), pace))
     }

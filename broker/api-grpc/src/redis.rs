@@ -1,0 +1,159 @@
+//! The `RedisTables` service, through which the Rust client and the CLI reach any Redis table. It reports a missing
+//! table as etcd's API does, so that the client handles both kinds of table alike.
+
+use crate::errors::denial_status;
+use crate::etcd::errors::of_opening;
+use crate::middleware::{GatedService, context};
+use futures_util::future::join_all;
+use raftline_machines::redis::commands::{self, Access};
+use raftline_machines::redis::limits::REPLY_BYTES_MAX;
+use raftline_machines::redis::slots_message;
+use raftline_proto::TABLE_HEADER;
+use raftline_proto::access::{Operation, QuotaKind, Resource};
+use raftline_proto::ids::NodeId;
+use raftline_proto::redis::describe_reply::Region;
+use raftline_proto::redis::redis_tables_server::{RedisTables, RedisTablesServer};
+use raftline_proto::redis::{
+    DescribeReply, DescribeRequest, ExecuteReply, ExecuteRequest, SplitReply, SplitRequest,
+};
+use raftline_proto::resp::request::{COMMAND_BYTES_MAX, split_command};
+use raftline_services::admission::permissions::RequiredPermission::{self, ByName};
+use raftline_services::broker::Broker;
+use raftline_services::request::{RequestContext, Work};
+use raftline_services::tables::pipeline::{CROSS_SLOT, Pipeline, RedisTable, error_reply};
+use std::sync::Arc;
+use std::time::Duration;
+use tonic::{Request, Response, Status};
+
+/// The implementation of the service.
+#[derive(Clone)]
+pub struct RedisService(Arc<Broker>);
+
+/// Returns the service, behind the checks that every gRPC request passes.
+pub fn service(broker: &Arc<Broker>) -> GatedService<RedisTablesServer<RedisService>> {
+    let server =
+        RedisTablesServer::new(RedisService(Arc::clone(broker))).max_decoding_message_size(REQUEST_BYTES_MAX);
+    GatedService::for_redis(server, Arc::clone(broker))
+}
+
+#[tonic::async_trait]
+impl RedisTables for RedisService {
+    async fn execute_commands(
+        &self,
+        request: Request<ExecuteRequest>,
+    ) -> Result<Response<ExecuteReply>, Status> {
+        let (context, mut table) = self.open(&request, Operation::Describe)?;
+        let (mut pipeline, [reads, writes]) = parse(&request.get_ref().commands, &table)?;
+        let admission = &self.0.admission;
+        for (operation, _) in
+            [(Operation::Read, reads), (Operation::Write, writes)].into_iter().filter(|it| it.1)
+        {
+            admission
+                .require(&context, operation, Resource::topic(&table.topic.name))
+                .map_err(denial_status)?;
+        }
+        if writes {
+            admission.throttle(admission.charge(&context, QuotaKind::Produce, pipeline.bytes())).await;
+        }
+        let mut replies = Vec::new();
+        while !pipeline.is_empty() {
+            match pipeline.pop_reply() {
+                Some(reply) if replies.len() + reply.len() <= REPLY_BYTES_MAX => {
+                    replies.extend_from_slice(&reply)
+                }
+                Some(_) => replies
+                    .extend_from_slice(&error_reply("ERR the command ran, but the replies exceed 64 MiB")),
+                None => self.0.tables.advance(&mut table, &mut pipeline, &|_| true).await,
+            }
+        }
+        admission.throttle(admission.charge(&context, QuotaKind::Fetch, replies.len())).await;
+        Ok(Response::new(ExecuteReply { replies: replies.into() }))
+    }
+
+    async fn describe_regions(
+        &self,
+        request: Request<DescribeRequest>,
+    ) -> Result<Response<DescribeReply>, Status> {
+        let (context, table) = self.open(&request, Operation::Describe)?;
+        let (tables, deadline) = (&self.0.tables, self.0.clock.no_later_than(context.deadline, USAGE_WAIT));
+        let regions = table.map.regions();
+        let usages =
+            join_all(regions.iter().map(|it| tables.region_usage(table.partition(it.partition), deadline)))
+                .await;
+        let regions = regions.iter().zip(usages).map(|(region, usage)| Region {
+            partition: region.partition.0,
+            slots: Some(slots_message(&region.slots)),
+            leader: tables.leader(table.partition(region.partition).group).map(NodeId::get),
+            usage,
+            splitting_at: table.map.split_of(region.partition).map(|split| split.slots.start.into()),
+        });
+        Ok(Response::new(DescribeReply { is_sharded: table.is_sharded, regions: regions.collect() }))
+    }
+
+    async fn split_region(&self, request: Request<SplitRequest>) -> Result<Response<SplitReply>, Status> {
+        let (context, table) = self.open(&request, Operation::Alter)?;
+        let slot = u16::try_from(request.get_ref().slot).unwrap_or(u16::MAX);
+        match self.0.tables.begin_split(&table.topic, slot, context.deadline).await {
+            Ok(()) => Ok(Response::new(SplitReply {})),
+            Err(refused) if refused.is_retriable() => Err(Status::unavailable(refused.text)),
+            Err(refused) => Err(Status::failed_precondition(refused.text)),
+        }
+    }
+}
+
+impl RedisService {
+    /// Checks a permission on the table that a request names, and looks the table up.
+    fn open<T>(
+        &self,
+        request: &Request<T>,
+        operation: Operation,
+    ) -> Result<(Arc<RequestContext>, Arc<RedisTable>), Status> {
+        let (context, name) =
+            (context(request)?, request.metadata().get(TABLE_HEADER).and_then(|it| it.to_str().ok()));
+        let name = name.ok_or_else(|| {
+            Status::invalid_argument(format!("name the table in the header {TABLE_HEADER}"))
+        })?;
+        self.0.admission.require(&context, operation, Resource::topic(name)).map_err(denial_status)?;
+        Ok((context, self.0.tables.redis_table(name, None).map_err(|error| of_opening(name, error))?))
+    }
+}
+
+/// Builds a pipeline, and returns whether it reads and whether it writes.
+fn parse(mut encoded: &[u8], table: &RedisTable) -> Result<(Pipeline, [bool; 2]), Status> {
+    let (mut pipeline, mut arguments, mut reads, mut writes) =
+        (Pipeline::default(), Vec::new(), false, false);
+    while !encoded.is_empty() {
+        let rest = split_command(encoded, &mut arguments).filter(|_| pipeline.len() < COMMANDS_MAX);
+        let rest = rest
+            .ok_or_else(|| Status::invalid_argument("send at most 10,000 commands, each as a RESP array"))?;
+        let command =
+            arguments.first().and_then(|name| commands::find(name)).filter(|it| it.accepts(arguments.len()));
+        match command.map(|command| (command.access_for(&arguments), table.route(command, &arguments))) {
+            None => pipeline.push_error("ERR unknown data command, or wrong number of arguments"),
+            Some((_, None)) => pipeline.push_error(CROSS_SLOT),
+            Some((access, Some(route))) => {
+                (reads, writes) = (reads || access != Access::Write, writes || access != Access::Read);
+                pipeline.push(route, &[&encoded[..encoded.len() - rest.len()]]);
+            }
+        }
+        encoded = rest;
+    }
+    Ok((pipeline, [reads, writes]))
+}
+
+pub(crate) const EXECUTE: &str = "ExecuteCommands";
+
+/// The methods, each with its kind of work. The handlers check the permissions on the table.
+pub(crate) const METHODS: [(&str, Work, RequiredPermission); 3] = [
+    (EXECUTE, Work::Produce, ByName),
+    ("DescribeRegions", Work::Describe, ByName),
+    ("SplitRegion", Work::Alter, ByName),
+];
+
+/// The size limit of a request: one command of the largest size, and the message's own fields.
+pub(crate) const REQUEST_BYTES_MAX: usize = COMMAND_BYTES_MAX + 16;
+
+const COMMANDS_MAX: usize = 10_000;
+
+/// How long a description waits for each region's size.
+const USAGE_WAIT: Duration = Duration::from_secs(2);

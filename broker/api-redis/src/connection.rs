@@ -1,0 +1,106 @@
+//! Reads one connection's commands. All commands that have arrived are executed together, and then the socket is read
+//! again, so a pipeline shares commits without any waiting.
+
+use crate::RedisListener;
+use crate::limits::{READ_BYTES_MAX, READ_BYTES_MIN, UNRESERVED_BYTES_MAX};
+use crate::output::{Closed, output};
+use crate::session::Session;
+use raftline_listener::acceptor::Connection;
+use raftline_listener::connection_security::secure;
+use raftline_proto::resp::request::{COMMAND_BYTES_MAX, CommandScanner, split_command};
+use raftline_services::request::REDIS;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::time::timeout;
+
+/// Serves a connection until it ends.
+pub(crate) async fn serve(listener: Arc<RedisListener>, socket: Connection, id: u64) {
+    let broker = &listener.broker;
+    let Some(socket) = secure(broker, REDIS.into(), listener.policy, socket).await else { return };
+    let identity = Arc::clone(&socket.identity);
+    let (reader, writer) = tokio::io::split(socket);
+    let (output, writing) = output(writer, Arc::clone(&broker.budgets.redis_replies));
+    let mut session = Session::new(Arc::clone(&listener), Arc::clone(&identity), output, id);
+    let reading = async move {
+        if let Some(why) = identity.refusal {
+            broker.admission.reject_unauthenticated(&identity.client, why);
+            session.pipeline.push_error(&format!("ERR {why}"));
+        } else {
+            let Err(Closed) = read_commands(&mut session, reader).await;
+        }
+        // The commands before an error or a `QUIT` are still executed and answered.
+        drop(session.flush().await);
+    };
+    let mut writing = std::pin::pin!(writing);
+    let written = tokio::select! {
+        biased;
+        () = Box::pin(reading) => writing.await,
+        failed = &mut writing => failed,
+    };
+    if let Err(error) = written {
+        tracing::debug!(%error, "Redis connection lost");
+    }
+}
+
+async fn read_commands(
+    session: &mut Session,
+    mut reader: impl AsyncRead + Unpin,
+) -> Result<std::convert::Infallible, Closed> {
+    let broker = Arc::clone(&session.listener.broker);
+    let (mut input, mut scanner, mut memory) = (Vec::new(), CommandScanner::default(), None);
+    let mut stopped = std::pin::pin!(broker.stop.cancelled());
+    loop {
+        if memory.is_none() && input.len() + session.transaction.bytes() > UNRESERVED_BYTES_MAX {
+            let (budget, principal) = (&broker.budgets.redis_commands, &session.context.principal);
+            memory =
+                Some(Box::pin(broker.admission.reserve_memory(budget, principal, COMMAND_BYTES_MAX)).await);
+        }
+        input.reserve(READ_BYTES_MIN);
+        // A client that holds reserved memory must keep sending.
+        let patience = memory.as_ref().map_or(Duration::MAX, |memory| memory.read_timeout());
+        let mut limited = (&mut reader).take(READ_BYTES_MAX);
+        tokio::select! {
+            biased;
+            () = &mut stopped => return Err(Closed),
+            read = timeout(patience, limited.read_buf(&mut input)) => read.ok().and_then(Result::ok).filter(|bytes| *bytes > 0).ok_or(Closed)?,
+        };
+        let was_filled = input.len() == input.capacity();
+        let consumed = handle_commands(session, &mut scanner, &input).await?;
+        session.flush().await?;
+        input.drain(..consumed);
+        if consumed > 0 && session.transaction.bytes() <= UNRESERVED_BYTES_MAX {
+            memory = None;
+            input.shrink_to(UNRESERVED_BYTES_MAX);
+        }
+        if was_filled {
+            input.reserve((input.capacity() * 2).min(UNRESERVED_BYTES_MAX).saturating_sub(input.len()));
+        }
+    }
+}
+
+/// Passes the complete commands in `input` to the session, and returns their size.
+async fn handle_commands(
+    session: &mut Session,
+    scanner: &mut CommandScanner,
+    input: &[u8],
+) -> Result<usize, Closed> {
+    let (mut rest, mut arguments) = (input, Vec::new());
+    loop {
+        let frame = scanner.scan(rest).map_err(|error| {
+            session.pipeline.push_error(&format!("ERR {error}"));
+            Closed
+        })?;
+        let Some(frame) = frame else { return Ok(input.len() - rest.len()) };
+        let (encoded, after) = rest.split_at(frame.bytes);
+        rest = after;
+        if let Some(converted) = &frame.converted {
+            let mut arguments = Vec::new();
+            split_command(converted, &mut arguments);
+            Box::pin(session.handle(converted, &arguments)).await?;
+        } else {
+            split_command(encoded, &mut arguments);
+            session.handle(encoded, &arguments).await?;
+        }
+    }
+}

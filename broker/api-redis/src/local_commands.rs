@@ -1,0 +1,184 @@
+//! The commands that a broker answers without a region.
+
+use crate::limits::CLIENT_NAME_BYTES_MAX;
+use crate::output::Closed;
+use crate::session::{Refusal, Session, wrong_arity};
+use crate::transaction::TransactionState;
+use crate::{cluster, introspection};
+use raftline_machines::redis::commands::has_arity;
+use raftline_machines::redis::fixed_reply;
+use raftline_proto::resp::parse_integer;
+use raftline_proto::resp::reply::{Protocol, ReplyWriter};
+use raftline_services::tables::pipeline::Route;
+use std::borrow::Cow;
+use std::sync::Arc;
+
+/// A command's name, and its arity as for data commands.
+pub(crate) type LocalCommand = (&'static str, i8);
+
+pub(crate) const LOCAL_COMMANDS: [LocalCommand; 22] = [
+    ("asking", 1),
+    ("auth", -2),
+    ("client", -2),
+    ("cluster", -2),
+    ("command", -1),
+    ("config", -2),
+    ("discard", 1),
+    ("echo", 2),
+    ("exec", 1),
+    ("function", -2),
+    ("hello", -1),
+    ("info", -1),
+    ("multi", 1),
+    ("ping", -1),
+    ("quit", -1),
+    ("readonly", 1),
+    ("readwrite", 1),
+    ("reset", 1),
+    ("select", 2),
+    ("time", 1),
+    ("unwatch", 1),
+    ("watch", -2),
+];
+
+pub(crate) fn find(name: &[u8]) -> Option<LocalCommand> {
+    LOCAL_COMMANDS.into_iter().find(|(known, _)| name.eq_ignore_ascii_case(known.as_bytes()))
+}
+
+impl Session {
+    /// Handles a local command. The inner error rejects the command, and so fails an open transaction.
+    pub async fn handle_local(
+        &mut self,
+        (name, arity): LocalCommand,
+        encoded: &[u8],
+        args: &[&[u8]],
+    ) -> Result<Result<(), Refusal>, Closed> {
+        if !has_arity(arity, args.len()) {
+            return Ok(Err(wrong_arity(name)));
+        }
+        if let (Err(refusal), false) =
+            (self.check_login(), matches!(name, "auth" | "hello" | "quit" | "reset"))
+        {
+            return Ok(Err(refusal));
+        }
+        match name {
+            "quit" => {
+                self.pipeline.push_reply("+OK\r\n");
+                return Err(Closed);
+            }
+            "multi" => self.begin_transaction(),
+            "discard" => return Ok(self.discard_transaction()),
+            "exec" => return Ok(self.execute_transaction().await),
+            "watch" => return self.watch(encoded, args).await,
+            "auth" | "hello" if self.transaction.is_open() => {
+                return Ok(Err("ERR Command not allowed inside a transaction".into()));
+            }
+            _ => {
+                // These commands depend on earlier ones, change how those are answered, or have large replies.
+                if matches!(name, "auth" | "hello" | "reset" | "info" | "command" | "cluster") {
+                    self.flush().await?;
+                }
+                let mut out = ReplyWriter::new(self.pipeline.protocol);
+                if let Err(refusal) = self.answer(name, args, &mut out).await {
+                    out.error(&refusal);
+                }
+                if self.transaction.is_open() {
+                    return Ok(self.queue(&fixed_reply(&out.into_bytes()), Route::default(), None));
+                }
+                self.pipeline.push_reply(out.into_bytes());
+            }
+        }
+        Ok(Ok(()))
+    }
+
+    /// Sets the connection's name, which is also its client id for quotas.
+    pub fn set_name(&mut self, name: &[u8]) -> Result<(), Refusal> {
+        if name.len() > CLIENT_NAME_BYTES_MAX || !name.iter().all(u8::is_ascii_graphic) {
+            return Err("ERR Client names cannot contain spaces, newlines or special characters, or exceed 1,024 bytes.".into());
+        }
+        Arc::make_mut(&mut self.context).client_id = String::from_utf8_lossy(name).into();
+        Ok(())
+    }
+
+    async fn answer(&mut self, name: &str, args: &[&[u8]], out: &mut ReplyWriter) -> Result<(), Refusal> {
+        match (name, &args[1..]) {
+            ("ping", []) => out.status("PONG"),
+            ("ping" | "echo", [text]) => out.bulk(text),
+            ("select", [index]) => {
+                match parse_integer(index).ok_or("ERR value is not an integer or out of range")? {
+                    0 => out.ok(),
+                    _ => return Err("ERR DB index is out of range".into()),
+                }
+            }
+            ("time", _) => {
+                let millis = self.listener.broker.clock.now().wall.get();
+                out.strings([millis / 1000, millis % 1000 * 1000].iter().map(i64::to_string));
+            }
+            ("unwatch", _) if !self.transaction.is_open() => {
+                self.transaction = TransactionState::default();
+                out.ok();
+            }
+            ("readonly" | "readwrite", _) => {
+                self.reads_anywhere = name == "readonly";
+                out.ok();
+            }
+            ("unwatch" | "asking", _) => out.ok(),
+            ("function", [flush, ..]) if flush.eq_ignore_ascii_case(b"flush") => out.ok(),
+            ("function", _) => return Err(unknown_subcommand(args)),
+            ("reset", _) => {
+                (self.transaction, self.login, self.reads_anywhere) = Default::default();
+                (self.context, self.pipeline.protocol) =
+                    (Arc::new(self.identity.client.clone()), Protocol::Resp2);
+                out.status("RESET");
+            }
+            ("auth", credentials) => self.authenticate(credentials).await.map(|()| out.ok())?,
+            ("hello", options) => *out = self.hello(options).await?,
+            ("client", _) => self.client(args, out)?,
+            ("command", _) => introspection::command(args, out)?,
+            ("config", _) => introspection::config(self, args, out)?,
+            ("info", sections) => out.verbatim(&introspection::info(self, sections).await),
+            ("cluster", _) => cluster::answer(self, args, out).await?,
+            _ => return Err(wrong_arity(name)),
+        }
+        Ok(())
+    }
+
+    fn client(&mut self, args: &[&[u8]], out: &mut ReplyWriter) -> Result<(), Refusal> {
+        let name = Arc::clone(&self.context.client_id);
+        match (&*subcommand(args), &args[2..]) {
+            ("id", []) => out.integer(self.id.cast_signed()),
+            ("getname", []) => out.optional(Some(name.as_bytes()).filter(|name| !name.is_empty())),
+            ("setname", [name]) => self.set_name(name).map(|()| out.ok())?,
+            ("setinfo", [_, _]) | ("no-evict" | "no-touch", [_]) => out.ok(),
+            ("info", []) => {
+                let address = self.context.address.map(|address| address.to_string()).unwrap_or_default();
+                let (user, resp) =
+                    (self.context.principal.trim_start_matches("User:"), 2 + u8::from(out.is_resp3()));
+                let user = user.replace(char::is_whitespace, "_");
+                out.verbatim(&format!(
+                    "id={} addr={address} name={name} db=0 user={user} resp={resp}\n",
+                    self.id
+                ));
+            }
+            _ => return Err(unknown_subcommand(args)),
+        }
+        Ok(())
+    }
+}
+
+/// Returns the first argument in lower case, or an empty string.
+pub(crate) fn subcommand(args: &[&[u8]]) -> String {
+    args.get(1).map(|word| shown(word).to_ascii_lowercase()).unwrap_or_default()
+}
+
+pub(crate) fn unknown_subcommand(args: &[&[u8]]) -> Refusal {
+    let (command, word) = (shown(args[0]).to_ascii_uppercase(), shown(args[1]));
+    format!(
+        "ERR unknown subcommand or wrong number of arguments for '{word}'. Raftline supports only a part of {command}"
+    )
+}
+
+/// Returns the start of an argument, for an error text.
+pub(crate) fn shown(argument: &[u8]) -> Cow<'_, str> {
+    String::from_utf8_lossy(&argument[..argument.len().min(128)])
+}

@@ -1,0 +1,74 @@
+//! Redis' patterns: `*`, `?`, classes such as `[a-c]` and `[^a]`, and `\` as the escape character.
+
+/// Returns whether a pattern matches all of `text`. It takes at most one step for each pair of their bytes.
+#[must_use]
+pub fn matches(mut pattern: &[u8], mut text: &[u8]) -> bool {
+    // After a mismatch, the last star takes one more byte. Earlier stars never need to.
+    let mut last_star = None;
+    loop {
+        match (pattern, text) {
+            ([b'*'], _) | ([], []) => return true,
+            ([b'*', rest @ ..], _) => (pattern, last_star) = (rest, Some((rest, text))),
+            (_, [byte, remaining @ ..]) if let Some(rest) = match_one(pattern, *byte) => {
+                (pattern, text) = (rest, remaining)
+            }
+            _ => {
+                let Some((rest, [_, remaining @ ..])) = last_star else { return false };
+                (pattern, text, last_star) = (rest, remaining, Some((rest, remaining)));
+            }
+        }
+    }
+}
+
+/// Returns the rest of the pattern if its first element matches `byte`.
+fn match_one(pattern: &[u8], byte: u8) -> Option<&[u8]> {
+    let (is_match, rest) = match pattern {
+        [] => return None,
+        [b'?', rest @ ..] => (true, rest),
+        [b'[', b'^', class @ ..] => {
+            let (contains, rest) = class_contains(class, byte);
+            (!contains, rest)
+        }
+        [b'[', class @ ..] => class_contains(class, byte),
+        [b'\\', literal, rest @ ..] | [literal, rest @ ..] => (*literal == byte, rest),
+    };
+    is_match.then_some(rest)
+}
+
+/// Returns whether a class contains `byte`, and the pattern after the class.
+fn class_contains(mut class: &[u8], byte: u8) -> (bool, &[u8]) {
+    let mut contains = false;
+    loop {
+        let (low, high, rest) = match class {
+            [] => return (contains, class),
+            [b']', rest @ ..] => return (contains, rest),
+            [b'\\', literal, rest @ ..] => (literal, literal, rest),
+            [first, b'-', last, rest @ ..] => (first.min(last), first.max(last), rest),
+            [literal, rest @ ..] => (literal, literal, rest),
+        };
+        contains |= (*low..=*high).contains(&byte);
+        class = rest;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn patterns_match_as_in_redis() {
+        for (pattern, yes, no) in [
+            ("h?llo*", "hello", "hllo"),
+            ("*a*b", "xaxbab", "xaba"),
+            ("[^a-c]x", "dx", "bx"),
+            ("[c-a\\]]", "]", "d"),
+            ("a\\*", "a*", "ab"),
+            ("", "", "a"),
+        ] {
+            assert!(
+                matches(pattern.as_bytes(), yes.as_bytes()) && !matches(pattern.as_bytes(), no.as_bytes())
+            );
+        }
+        assert!(!matches(&[b"a*".repeat(200), b"b".to_vec()].concat(), &[b'a'; 5000]));
+    }
+}

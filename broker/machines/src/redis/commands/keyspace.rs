@@ -1,0 +1,141 @@
+//! The commands that concern all keys of a region, and the SCAN family.
+//!
+//! A cursor is the position of the next cell. A scan therefore returns every cell that exists throughout exactly once,
+//! whatever happens between its calls.
+
+use super::arguments::{SYNTAX, integer, is, magnitude, shown};
+use super::elements::listed;
+use super::glob::matches;
+use super::{Call, Done};
+use crate::redis::cell::{Cell, CollectionId, Kind, first_position};
+use crate::redis::database::Failure;
+use crate::redis::limits::{PATTERN_BYTES_MAX, SCAN_COUNT_MAX, SMALL_COLLECTION_MAX};
+use alloc::format;
+use alloc::string::ToString;
+use alloc::vec::Vec;
+use raftline_proto::resp::reply::ReplyWriter;
+use raftline_proto::resp::slots::SLOTS;
+
+pub(super) fn size(Call { db, out, .. }: Call<'_>) -> Done {
+    out.count(db.store.key_count());
+    Ok(())
+}
+
+/// Starts a new epoch, which hides all keys at once. The leader deletes them afterwards.
+pub(super) fn flush(Call { db, args, out }: Call<'_>) -> Done {
+    if args.len() > 2 || args.get(1).is_some_and(|mode| !is(mode, "sync") && !is(mode, "async")) {
+        return Err(SYNTAX);
+    }
+    db.store.summary.epoch += u64::from(db.store.key_count() > 0);
+    out.ok();
+    Ok(())
+}
+
+pub(super) fn keys(Call { db, args, out }: Call<'_>) -> Done {
+    let (store, pattern) = (&db.store, checked_pattern(args[1])?);
+    let keys =
+        store.keys_of(&store.owned(), 0).filter(|key| store.is_current(key) && matches(pattern, key.name()));
+    out.strings(keys.map(Cell::name).collect::<Vec<_>>().into_iter());
+    Ok(())
+}
+
+pub(super) fn random_key(Call { db, out, .. }: Call<'_>) -> Done {
+    let rank = db.random_below(db.store.cells(CollectionId::KEYS).len().max(1));
+    let (store, owned) = (&db.store, db.store.owned());
+    let start = store.cells(CollectionId::KEYS).nth(rank).map_or(0, |key| key.position);
+    let mut keys = store.keys_of(&owned, start).chain(store.keys_of(&owned, 0));
+    out.optional(keys.find(|key| store.is_current(key)).map(Cell::name));
+    Ok(())
+}
+
+pub(super) fn scan(Call { db, args, out }: Call<'_>) -> Done {
+    let (cursor, options) = (parse_cursor(args[1])?, ScanOptions::parse(&args[2..], None)?);
+    let (store, owned) = (&db.store, db.store.owned());
+    let (mut keys, next) = page(store.keys_of(&owned, cursor), options.count);
+    let has_type = |key: &Cell| options.type_name.is_none_or(|name| is(name, key.info().type_name()));
+    keys.retain(|key| store.is_current(key) && has_type(key) && matches(options.pattern, key.name()));
+    // At the end of a region, the scan continues in the next one.
+    begin_page(out, next.unwrap_or(first_position(owned.end % SLOTS)));
+    out.strings(keys.into_iter().map(Cell::name));
+    Ok(())
+}
+
+pub(super) fn scan_elements(Call { db, args, out }: Call<'_>, kind: Kind) -> Done {
+    let (cursor, collection) = (parse_cursor(args[2])?, db.read(args[1], kind)?);
+    let options = ScanOptions::parse(&args[3..], Some(kind))?;
+    let (mut cells, next) = match cursor == 0 && collection.len() <= SMALL_COLLECTION_MAX {
+        true => (listed(collection.elements.iter()), None),
+        false => page(collection.elements.starting_at(cursor), options.count),
+    };
+    cells.retain(|cell| matches(options.pattern, cell.name()));
+    begin_page(out, next.unwrap_or(0));
+    let parts = if kind == Kind::Set || options.omits_payloads { 1 } else { 2 };
+    out.array(cells.len() * parts);
+    cells
+        .iter()
+        .flat_map(|cell| [cell.name(), cell.payload()].into_iter().take(parts))
+        .for_each(|it| out.bulk(it));
+    Ok(())
+}
+
+struct ScanOptions<'a> {
+    pattern: &'a [u8],
+    count: usize,
+    type_name: Option<&'a [u8]>,
+    omits_payloads: bool,
+}
+
+impl<'a> ScanOptions<'a> {
+    /// Parses the options for the elements of a collection, or for keys if `kind` is `None`.
+    fn parse(arguments: &[&'a [u8]], kind: Option<Kind>) -> Result<Self, Failure> {
+        let mut options = Self { pattern: b"*", count: 10, type_name: None, omits_payloads: false };
+        let mut arguments = arguments.iter().copied();
+        while let Some(word) = arguments.next() {
+            let mut value = || arguments.next().ok_or(SYNTAX);
+            match kind {
+                _ if is(word, "match") => options.pattern = checked_pattern(value()?)?,
+                _ if is(word, "count") => {
+                    let count = Some(integer(value()?)?).filter(|count| *count > 0).ok_or(SYNTAX)?;
+                    options.count = magnitude(count).min(SCAN_COUNT_MAX);
+                }
+                None if is(word, "type") => options.type_name = Some(checked_type(value()?)?),
+                Some(Kind::Hash) if is(word, "novalues") => options.omits_payloads = true,
+                Some(Kind::SortedSet) if is(word, "noscores") => options.omits_payloads = true,
+                _ => return Err(SYNTAX),
+            }
+        }
+        Ok(options)
+    }
+}
+
+/// Takes `count` cells, and any further ones with the same position as the last. Returns them and the next position.
+fn page<'a>(cells: impl Iterator<Item = &'a Cell>, count: usize) -> (Vec<&'a Cell>, Option<u64>) {
+    let mut page: Vec<&Cell> = Vec::new();
+    for cell in cells {
+        if page.len() >= count && page.last().is_some_and(|last| last.position != cell.position) {
+            return (page, Some(cell.position));
+        }
+        page.push(cell);
+    }
+    (page, None)
+}
+
+fn begin_page(out: &mut ReplyWriter, cursor: u64) {
+    out.array(2);
+    out.bulk(cursor.to_string());
+}
+
+fn parse_cursor(argument: &[u8]) -> Result<u64, Failure> {
+    str::from_utf8(argument).ok().and_then(|text| text.parse().ok()).ok_or("ERR invalid cursor".into())
+}
+
+fn checked_pattern(pattern: &[u8]) -> Result<&[u8], Failure> {
+    (pattern.len() <= PATTERN_BYTES_MAX)
+        .then_some(pattern)
+        .ok_or("ERR a pattern may have at most 4,096 bytes".into())
+}
+
+fn checked_type(name: &[u8]) -> Result<&[u8], Failure> {
+    let is_known = ["string", "hash", "set", "zset", "list", "stream"].iter().any(|known| is(name, known));
+    is_known.then_some(name).ok_or_else(|| format!("ERR unknown type name '{}'", shown(name)).into())
+}

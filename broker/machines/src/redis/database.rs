@@ -1,0 +1,265 @@
+//! The operations on keys and collections that commands are built from. Each change takes effect in the store at once,
+//! and is collected with its inverse until it is logged or undone.
+
+use super::cell::{Cell, CollectionId, KeyInfo, Kind, hash};
+use super::record::{Cause, Change, Summary};
+use super::store::{Collection, Store};
+use super::watches::Watches;
+use crate::tables::limits::CHANGE_BYTES_MAX;
+use alloc::borrow::Cow;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::mem;
+
+/// The text of an error reply.
+pub(super) type Failure = Cow<'static, str>;
+
+pub(super) const WRONG_TYPE: Failure =
+    Cow::Borrowed("WRONGTYPE Operation against a key holding the wrong kind of value");
+
+pub(super) const CHANGE_TOO_LARGE: Failure = Cow::Borrowed(
+    "ERR nothing was changed, because one command or transaction may write at most 10 MiB, counting 100 bytes extra \
+     for each key or element. Change fewer elements at a time",
+);
+
+/// A store with its changes that have not been logged yet.
+#[derive(Debug, Default)]
+pub(super) struct Database {
+    pub store: Store,
+    pub watches: Watches,
+    /// The wall clock during the current request, in milliseconds since 1970.
+    pub now: i64,
+    /// A sentence for the operator's log.
+    pub notice: Option<String>,
+    random: u64,
+    pending: ChangeSet,
+    /// The summary before the pending changes.
+    sealed: Summary,
+    /// The cost of the pending changes before the current step.
+    step_start: u64,
+}
+
+/// Changes that are logged in one batch.
+#[derive(Debug, Default)]
+pub(super) struct ChangeSet {
+    pub changes: Vec<Change>,
+    /// The inverse of each change.
+    pub inverses: Vec<Change>,
+    pub cost: u64,
+    /// The summary after the changes.
+    pub summary: Summary,
+    /// Whether the changes affect keys without naming them, as a flush does.
+    pub affects_all_keys: bool,
+}
+
+/// A state to which the pending changes can be undone.
+pub(super) struct Savepoint {
+    changes: usize,
+    cost: u64,
+    summary: Summary,
+}
+
+/// A collection that a command changes. Its key is created with the first element, and deleted with the last.
+pub(super) struct OpenCollection<'a> {
+    name: &'a [u8],
+    kind: Kind,
+    key: Option<(Cell, CollectionId)>,
+}
+
+impl Database {
+    /// Returns a string's cell, or `None` if the key does not exist.
+    pub fn string_key(&self, name: &[u8]) -> Result<Option<&Cell>, Failure> {
+        match self.store.key(name) {
+            Some(key) if key.info().collection.is_some() => Err(WRONG_TYPE),
+            key => Ok(key),
+        }
+    }
+
+    pub fn string(&self, name: &[u8]) -> Result<Option<&[u8]>, Failure> {
+        Ok(self.string_key(name)?.map(Cell::value))
+    }
+
+    /// Returns a key's collection, which is empty if the key does not exist.
+    pub fn read(&self, name: &[u8], kind: Kind) -> Result<&Collection, Failure> {
+        Ok(self.content(&self.open(name, kind)?))
+    }
+
+    pub fn open<'a>(&self, name: &'a [u8], kind: Kind) -> Result<OpenCollection<'a>, Failure> {
+        let with_id =
+            |key: &Cell| Some((key.clone(), key.info().collection.filter(|id| id.kind() == Some(kind))?));
+        let key = self.store.key(name).map(|key| with_id(key).ok_or(WRONG_TYPE)).transpose()?;
+        Ok(OpenCollection { name, kind, key })
+    }
+
+    /// Deletes a key of any type, and opens a new collection under its name.
+    pub fn replace<'a>(&mut self, name: &'a [u8], kind: Kind) -> Result<OpenCollection<'a>, Failure> {
+        self.delete(name)?;
+        Ok(OpenCollection { name, kind, key: None })
+    }
+
+    pub fn content(&self, open: &OpenCollection<'_>) -> &Collection {
+        self.store.collection(open.key.as_ref().map(|(_, id)| *id))
+    }
+
+    /// Writes an element, and returns true if it is new.
+    pub fn put(
+        &mut self,
+        open: &mut OpenCollection<'_>,
+        name: &[u8],
+        payload: &[u8],
+    ) -> Result<bool, Failure> {
+        let (key, id) = match &open.key {
+            Some(key) => key.clone(),
+            None => open.key.insert(self.create_collection(open.name, open.kind)?).clone(),
+        };
+        let cell =
+            Cell::new(id.position_of(name).expect("list items are named by position"), name, [payload, &[]]);
+        Ok(!self.change_within_limit(Change::write(id, cell, Cause::ElementOf(key)))?)
+    }
+
+    /// Deletes an element, and returns true if it existed.
+    pub fn remove(&mut self, open: &mut OpenCollection<'_>, name: &[u8]) -> Result<bool, Failure> {
+        let Some((key, id)) = open.key.clone() else { return Ok(false) };
+        let cells = self.store.cells(id);
+        let Some(cell) = id.position_of(name).and_then(|position| cells.get(position, name)) else {
+            return Ok(false);
+        };
+        let is_last = cells.len() == 1;
+        self.change_within_limit(Change::deletion(id, cell.clone(), Cause::ElementOf(key)))?;
+        if is_last {
+            open.key = None;
+            self.delete(open.name)?;
+        }
+        Ok(true)
+    }
+
+    /// Deletes distinct elements that exist. If they are the whole collection, only its key is deleted now.
+    pub fn remove_all(&mut self, open: &mut OpenCollection<'_>, cells: &[Cell]) -> Result<(), Failure> {
+        if cells.len() == self.content(open).len() {
+            open.key = None;
+            return self.delete(open.name).map(drop);
+        }
+        cells.iter().try_for_each(|cell| self.remove(open, cell.name()).map(drop))
+    }
+
+    pub fn set_string(&mut self, name: &[u8], value: &[u8], expires_at: Option<i64>) -> Result<(), Failure> {
+        self.set_key(name, KeyInfo { collection: None, expires_at, epoch: self.store.summary.epoch }, value)
+    }
+
+    /// Replaces a string's value, and keeps its time to live.
+    pub fn update_string(&mut self, name: &[u8], value: &[u8]) -> Result<(), Failure> {
+        self.set_string(name, value, self.store.key(name).and_then(|key| key.info().expires_at))
+    }
+
+    /// Writes a key, or deletes it if it gets an expiry time that has passed.
+    pub fn set_key(&mut self, name: &[u8], info: KeyInfo, value: &[u8]) -> Result<(), Failure> {
+        let is_new_time = || self.store.key(name).is_none_or(|key| key.info().expires_at != info.expires_at);
+        if info.expires_at.is_some_and(|at| at <= self.now.max(0)) && is_new_time() {
+            return self.delete(name).map(drop);
+        }
+        self.change_within_limit(Change::write(CollectionId::KEYS, Cell::key(name, info, value), Cause::Key))
+            .map(drop)
+    }
+
+    /// Deletes a key, and returns true if it existed.
+    pub fn delete(&mut self, name: &[u8]) -> Result<bool, Failure> {
+        let Some(key) = self.store.key(name).cloned() else { return Ok(false) };
+        self.change_within_limit(Change::deletion(CollectionId::KEYS, key, Cause::Key))
+    }
+
+    /// Applies a change, and returns true if its cell existed.
+    pub fn change(&mut self, change: Change) -> bool {
+        let old = self.store.apply(&change);
+        let existed = old.is_some();
+        self.pending.inverses.push(match old {
+            Some(old) => Change::write(change.collection, old, Cause::Garbage),
+            None => Change::deletion(change.collection, change.cell.clone(), Cause::Garbage),
+        });
+        self.pending.cost += change.cost();
+        self.pending.changes.push(change);
+        existed
+    }
+
+    /// Returns a pseudo-random number below `bound`, which must not be 0.
+    pub fn random_below(&mut self, bound: usize) -> usize {
+        self.random = self.random.wrapping_add(1);
+        usize::try_from(hash(self.random, &self.now.to_le_bytes()) % bound as u64).unwrap_or(0)
+    }
+
+    /// Makes the random numbers and the stamps of watches unique to one leadership.
+    pub fn reseed(&mut self, numbers: &[u64]) {
+        self.random = numbers.iter().fold(0, |seed, number| hash(seed, &number.to_le_bytes()));
+        self.watches = Watches::new(self.random);
+    }
+
+    /// Starts a command or transaction, which may change [`CHANGE_BYTES_MAX`].
+    pub const fn begin_step(&mut self) {
+        self.step_start = self.pending.cost;
+    }
+
+    pub const fn pending_cost(&self) -> u64 {
+        self.pending.cost
+    }
+
+    pub fn savepoint(&self) -> Savepoint {
+        Savepoint {
+            changes: self.pending.changes.len(),
+            cost: self.pending.cost,
+            summary: self.store.summary.clone(),
+        }
+    }
+
+    pub fn undo(&mut self, Savepoint { changes, cost, summary }: Savepoint) {
+        self.pending.inverses.drain(changes..).rev().for_each(|inverse| drop(self.store.apply(&inverse)));
+        self.pending.changes.truncate(changes);
+        (self.pending.cost, self.store.summary) = (cost, summary);
+    }
+
+    /// Fails the transactions that watch a key which has changed since the savepoint.
+    pub fn notify_watches(&mut self, since: &Savepoint) {
+        let keys = self.pending.changes[since.changes..].iter().filter_map(Change::key);
+        keys.for_each(|key| self.watches.touch(key.position));
+        if self.store.summary.epoch != since.summary.epoch {
+            self.watches.touch_existing();
+        }
+    }
+
+    /// Takes the pending changes for the log. Returns `None` if nothing has changed.
+    pub fn seal(&mut self) -> Option<ChangeSet> {
+        let (digest, summary) = (self.store.digest(), &mut self.store.summary);
+        if self.pending.changes.is_empty() && *summary == self.sealed {
+            return None;
+        }
+        summary.sequence += self.pending.changes.len() as u64;
+        summary.digest = digest;
+        let before = mem::replace(&mut self.sealed, summary.clone());
+        let affects_all_keys = before.epoch != summary.epoch || before.slots != summary.slots;
+        self.step_start = 0;
+        Some(ChangeSet { summary: summary.clone(), affects_all_keys, ..mem::take(&mut self.pending) })
+    }
+
+    /// Sets the summary to one from the log.
+    pub fn set_summary(&mut self, summary: Summary) {
+        self.store.summary = summary.clone();
+        self.sealed = summary;
+    }
+
+    fn change_within_limit(&mut self, change: Change) -> Result<bool, Failure> {
+        if self.pending.cost - self.step_start + change.cost() > CHANGE_BYTES_MAX {
+            return Err(CHANGE_TOO_LARGE);
+        }
+        Ok(self.change(change))
+    }
+
+    fn create_collection(&mut self, name: &[u8], kind: Kind) -> Result<(Cell, CollectionId), Failure> {
+        self.store.summary.collections += 1;
+        let id = CollectionId::new(name, self.store.summary.collections, kind);
+        let key = Cell::key(
+            name,
+            KeyInfo { collection: Some(id), expires_at: None, epoch: self.store.summary.epoch },
+            &[],
+        );
+        self.change_within_limit(Change::write(CollectionId::KEYS, key.clone(), Cause::Key))?;
+        Ok((key, id))
+    }
+}

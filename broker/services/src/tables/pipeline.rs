@@ -1,0 +1,311 @@
+//! Executes a pipeline of Redis commands. The steps for one region travel in one request, so they share a commit or a
+//! read confirmation, and take effect in order. The requests for different regions run concurrently.
+
+use super::{OpenError, Tables};
+use crate::limits::{REDIS_HELD_REPLY_BYTES, TABLE_REQUEST_TIMEOUT};
+use bytes::Bytes;
+use futures_util::future::join_all;
+use raftline_machines::redis::commands::{Access, CommandSpec, KeySpec};
+use raftline_machines::redis::{Operation, Outcome, slots_message};
+use raftline_machines::tables::TableError;
+use raftline_proto::ids::PartitionIndex;
+use raftline_proto::metadata::PartitionRecord;
+use raftline_proto::redis::{Commands, Replies, Usage, UsageRequest};
+use raftline_proto::resp::reply::{Protocol, ReplyWriter};
+use raftline_proto::resp::slots::slot_of;
+use raftline_proto::time::Monotonic;
+use raftline_shard::image::TopicImage;
+use raftline_shard::topic_configs::regions::{RegionMap, RegionSlots};
+use raftline_shard::topic_configs::tables::TableKind;
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A Redis table, as this broker's metadata described it at one time.
+pub struct RedisTable {
+    pub topic: Arc<TopicImage>,
+    pub map: RegionMap,
+    pub is_sharded: bool,
+}
+
+/// The steps of one client that have not been answered, in order.
+#[derive(Default)]
+pub struct Pipeline {
+    /// The protocol of the replies. It may change only while the pipeline is empty.
+    pub protocol: Protocol,
+    encoded: Vec<u8>,
+    steps: VecDeque<Step>,
+    /// When to give up if the regions keep skipping all steps.
+    stalled_until: Option<Monotonic>,
+}
+
+/// The information that decides where a command or transaction is executed.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Route {
+    /// The slot of the keys. It is `None` if there are none, or if the table is not sharded.
+    pub slot: Option<u16>,
+    pub concerns_all_keys: bool,
+    pub needs_leader: bool,
+}
+
+/// A filter for the regions that a command such as `DBSIZE` covers.
+pub type RegionScope<'a> = &'a (dyn Fn(&PartitionRecord) -> bool + Sync);
+
+/// The error for keys that could be in different regions.
+pub const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same slot";
+
+enum Step {
+    Waiting(Range<usize>, Route),
+    Answered(Bytes),
+}
+
+impl RedisTable {
+    pub fn partition(&self, index: PartitionIndex) -> &PartitionRecord {
+        &self.topic.partitions[index.0 as usize]
+    }
+
+    /// Returns the route of a command, or `None` if the table is sharded and the keys have different slots.
+    pub fn route(&self, command: &CommandSpec, arguments: &[&[u8]]) -> Option<Route> {
+        let (concerns_all_keys, needs_leader) =
+            (command.key_spec == KeySpec::All, command.access != Access::Read);
+        let keys = command.keys(arguments).take_while(|_| self.is_sharded);
+        keys.map(|key| Route { slot: Some(slot_of(key)), ..Route::default() })
+            .try_fold(Route { slot: None, concerns_all_keys, needs_leader }, Route::join)
+    }
+}
+
+impl Route {
+    /// Returns the route of a transaction with both commands, or `None` if their slots differ.
+    pub fn join(self, other: Self) -> Option<Self> {
+        self.slot.zip(other.slot).is_none_or(|(own, other)| own == other).then_some(Self {
+            slot: self.slot.or(other.slot),
+            concerns_all_keys: self.concerns_all_keys || other.concerns_all_keys,
+            needs_leader: self.needs_leader || other.needs_leader,
+        })
+    }
+}
+
+impl Pipeline {
+    /// Adds a command or transaction, which is the concatenation of `parts`.
+    pub fn push(&mut self, route: Route, parts: &[&[u8]]) {
+        let start = self.encoded.len();
+        parts.iter().for_each(|part| self.encoded.extend_from_slice(part));
+        self.steps.push_back(Step::Waiting(start..self.encoded.len(), route));
+    }
+
+    /// Adds a reply that needs no region.
+    pub fn push_reply(&mut self, reply: impl Into<Bytes>) {
+        self.steps.push_back(Step::Answered(reply.into()));
+    }
+
+    pub fn push_error(&mut self, text: &str) {
+        self.push_reply(error_reply(text));
+    }
+
+    /// Removes the first step, if it has been answered.
+    pub fn pop_reply(&mut self) -> Option<Bytes> {
+        let Step::Answered(reply) = self.steps.pop_front_if(|step| matches!(step, Step::Answered(_)))? else {
+            return None;
+        };
+        if self.steps.is_empty() {
+            self.encoded.clear();
+            self.encoded.shrink_to(ENCODED_BYTES_KEPT);
+        }
+        Some(reply)
+    }
+
+    /// Answers all waiting steps with an error.
+    pub fn fail(&mut self, text: &str) {
+        let (reply, waiting) = (error_reply(text), |step: &&mut Step| matches!(step, Step::Waiting(..)));
+        self.steps.iter_mut().filter(waiting).for_each(|step| *step = Step::Answered(reply.clone()));
+        self.stalled_until = None;
+    }
+
+    pub fn len(&self) -> usize {
+        self.steps.len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.steps.is_empty()
+    }
+
+    /// Returns the size of the steps that need a region.
+    pub const fn bytes(&self) -> usize {
+        self.encoded.len()
+    }
+
+    /// Groups the next steps by region. Returns each region's request with the indexes of its steps.
+    fn requests(&self, table: &RedisTable) -> BTreeMap<PartitionIndex, (Commands, Vec<usize>)> {
+        let (mut batches, mut held_bytes) =
+            (BTreeMap::<_, (&RegionSlots, Vec<u8>, bool, Vec<usize>)>::new(), 0);
+        for (index, step) in self.steps.iter().enumerate() {
+            match step {
+                // Replies that wait for an earlier step must not pile up.
+                Step::Answered(_) if held_bytes > REDIS_HELD_REPLY_BYTES => break,
+                Step::Answered(reply) => held_bytes += reply.len(),
+                Step::Waiting(_, route) if route.concerns_all_keys && table.is_sharded => break,
+                Step::Waiting(range, route) => {
+                    let region = table.map.owner(route.slot.unwrap_or(0));
+                    let (_, steps, needs_leader, indexes) =
+                        batches.entry(region.partition).or_insert((region, Vec::new(), false, Vec::new()));
+                    steps.extend_from_slice(&self.encoded[range.clone()]);
+                    *needs_leader |= route.needs_leader;
+                    indexes.push(index);
+                }
+            }
+        }
+        let is_resp3 = self.protocol == Protocol::Resp3;
+        let request = |(region, steps, needs_leader, indexes): (&RegionSlots, Vec<u8>, _, _)| {
+            (
+                Commands {
+                    steps: steps.into(),
+                    is_resp3,
+                    needs_leader,
+                    slots: Some(slots_message(&region.slots)),
+                },
+                indexes,
+            )
+        };
+        batches.into_iter().map(|(partition, batch)| (partition, request(batch))).collect()
+    }
+
+    /// Stores a region's answer. Returns the number of steps that it has answered.
+    fn accept(&mut self, indexes: &[usize], answer: Result<Replies, &str>) -> usize {
+        let Replies { replies, ends } = match answer {
+            Ok(replies) => replies,
+            Err(text) => {
+                let reply = error_reply(text);
+                indexes.iter().for_each(|index| self.steps[*index] = Step::Answered(reply.clone()));
+                return indexes.len();
+            }
+        };
+        let (mut start, mut answered) = (0, 0);
+        for (index, end) in indexes.iter().zip(ends) {
+            if (start + 1..=replies.len()).contains(&(end as usize)) {
+                self.steps[*index] = Step::Answered(replies.slice(start..end as usize));
+                (start, answered) = (end as usize, answered + 1);
+            }
+        }
+        answered
+    }
+}
+
+impl Tables {
+    /// Looks up a Redis table. Returns `known` if the table has not changed since.
+    ///
+    /// # Errors
+    /// Fails if there is no such table.
+    pub fn redis_table(
+        &self,
+        name: &str,
+        known: Option<&Arc<RedisTable>>,
+    ) -> Result<Arc<RedisTable>, OpenError> {
+        let topic = self.topic(name, TableKind::Redis)?;
+        Ok(known.filter(|known| Arc::ptr_eq(&known.topic, &topic)).cloned().unwrap_or_else(|| {
+            let is_sharded = TableKind::of(&topic.configs) == Some(TableKind::ShardedRedis);
+            Arc::new(RedisTable { map: RegionMap::of(&topic.configs), is_sharded, topic })
+        }))
+    }
+
+    /// Sends the waiting steps to their regions once. Some may remain, for example during a split, so the caller takes
+    /// the replies and calls again until the pipeline is empty.
+    pub async fn advance(
+        &self,
+        table: &mut Arc<RedisTable>,
+        pipeline: &mut Pipeline,
+        scope: RegionScope<'_>,
+    ) {
+        let answered = match pipeline.steps.front() {
+            Some(Step::Waiting(range, route)) if route.concerns_all_keys && table.is_sharded => {
+                let command = (&pipeline.encoded[range.clone()], *route, pipeline.protocol);
+                let reply = Box::pin(self.ask_all_regions(table, command, scope)).await;
+                pipeline.steps[0] = Step::Answered(reply.unwrap_or_else(|text| error_reply(&text)));
+                1
+            }
+            _ => {
+                let table = &**table;
+                let asked =
+                    pipeline.requests(table).into_iter().map(|(partition, (commands, indexes))| async move {
+                        (indexes, self.ask_region(table, partition, commands).await)
+                    });
+                let answers = join_all(asked).await;
+                answers.into_iter().map(|(indexes, answer)| pipeline.accept(&indexes, answer)).sum()
+            }
+        };
+        self.redis_steps.add(answered as u64);
+        if answered > 0 {
+            pipeline.stalled_until = None;
+        } else if let Err(text) = Box::pin(self.wait_for_owner(table, &mut pipeline.stalled_until)).await {
+            pipeline.fail(text);
+        }
+    }
+
+    /// Returns a region's size, or `None` if it does not answer by the deadline.
+    pub async fn region_usage(&self, partition: &PartitionRecord, deadline: Monotonic) -> Option<Usage> {
+        let request = Operation::Usage(UsageRequest { linearizable: true });
+        match self.regions.ask(partition.group, request, Some(deadline), Duration::ZERO).await {
+            Ok(Outcome::Usage(usage)) => Some(usage),
+            _ => None,
+        }
+    }
+
+    /// Executes commands in one region. An error is the reply for all of them.
+    pub(super) async fn ask_region(
+        &self,
+        table: &RedisTable,
+        partition: PartitionIndex,
+        commands: Commands,
+    ) -> Result<Replies, &'static str> {
+        let (group, may_write) = (table.partition(partition).group, commands.needs_leader);
+        match self.regions.ask(group, Operation::Commands(commands), None, Duration::ZERO).await {
+            Ok(Outcome::Replies(replies)) => Ok(replies),
+            Err(TableError::DiskFull) => Err(
+                "MISCONF the command had no effect, because the disk of the table's leader is full. Free some space",
+            ),
+            Ok(_) | Err(TableError::OutcomeUnknown) if may_write => Err(OUTCOME_UNKNOWN),
+            _ => Err(NO_LEADER),
+        }
+    }
+
+    /// Updates `table` after a region has skipped a step, and pauses if the metadata does not name a new owner yet.
+    pub(super) async fn wait_for_owner(
+        &self,
+        table: &mut Arc<RedisTable>,
+        deadline: &mut Option<Monotonic>,
+    ) -> Result<(), &'static str> {
+        let clock = self.regions.clock;
+        let found = self.redis_table(&table.topic.name, Some(table)).ok();
+        let found =
+            found.filter(|found| found.topic.id == table.topic.id).ok_or("ERR the table was deleted")?;
+        if !Arc::ptr_eq(&std::mem::replace(table, found), table) {
+            return Ok(());
+        }
+        if clock.monotonic() >= *deadline.get_or_insert(clock.after(TABLE_REQUEST_TIMEOUT))
+            || self.stop.is_cancelled()
+        {
+            return Err(SPLIT_STALLED);
+        }
+        self.regions.router.wait_for_change().await;
+        Ok(())
+    }
+}
+
+/// Encodes an error, which is the same in both protocols.
+pub fn error_reply(text: &str) -> Bytes {
+    let mut reply = ReplyWriter::new(Protocol::Resp2);
+    reply.error(text);
+    reply.into_bytes().into()
+}
+
+/// Clients repeat a command after `CLUSTERDOWN` or `TRYAGAIN`, so an unknown outcome needs a code that they do not know.
+const OUTCOME_UNKNOWN: &str = "TIMEOUT the command may or may not have taken effect, because the table's leader did not \
+     answer. Read the key before you repeat it";
+
+const NO_LEADER: &str = "CLUSTERDOWN the command had no effect, because the table has no leader that can serve it. Try \
+     again, and check `raftline cluster health`";
+
+const SPLIT_STALLED: &str = "TRYAGAIN the command had no effect, because its slot is moving to a new region. Try again, \
+     and check `raftline cluster health`";
+
+const ENCODED_BYTES_KEPT: usize = 16 << 10;

@@ -1,0 +1,168 @@
+//! Begins the splits of oversized regions, and carries out all splits of the regions that this broker leads.
+
+use super::Tables;
+use super::pipeline::RedisTable;
+use crate::cluster::Refused;
+use crate::limits::{REGION_CHECK_INTERVAL, REPEATED_LOG_INTERVAL, SPLIT_PAUSE};
+use raftline_common::log_limit::LogLimit;
+use raftline_machines::machine::Freshness;
+use raftline_machines::redis::split::SplitStep;
+use raftline_machines::redis::{Operation, Outcome};
+use raftline_proto::ids::{GroupId, PartitionIndex};
+use raftline_proto::time::Monotonic;
+use raftline_shard::image::TopicImage;
+use raftline_shard::topic_configs::regions::Split;
+use raftline_shard::topic_configs::tables::region_bytes;
+use raftline_shard::types::{ControllerCommand, SplitPhase};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::JoinSet;
+use tokio::time::{MissedTickBehavior, interval, sleep};
+
+impl Tables {
+    /// Asks the controller to split a region, so that a new one starts at `slot`. The region's leader does the rest.
+    ///
+    /// # Errors
+    /// Fails if the controller rejects the split or cannot be reached.
+    pub async fn begin_split(
+        &self,
+        topic: &TopicImage,
+        slot: u16,
+        deadline: Option<Monotonic>,
+    ) -> Result<(), Refused> {
+        self.cluster.execute(split_command(topic, slot, SplitPhase::Begin), deadline).await.map(drop)
+    }
+
+    /// Runs until the broker stops.
+    pub(super) async fn run_splits(self: Arc<Self>) {
+        let (mut changes, mut checks) = (self.regions.view.changes(), interval(REGION_CHECK_INTERVAL));
+        checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let (mut tasks, mut busy, warnings) =
+            (JoinSet::new(), BTreeSet::new(), Arc::new(LogLimit::once_in(REPEATED_LOG_INTERVAL)));
+        loop {
+            let checks_sizes = tokio::select! {
+                () = self.stop.cancelled() => return,
+                _ = checks.tick() => true,
+                Ok(()) = changes.changed() => false,
+                Some(Ok(group)) = tasks.join_next() => {
+                    busy.remove(&group);
+                    false
+                }
+            };
+            for (table, partition) in self.led_regions() {
+                let (group, split) =
+                    (table.partition(partition).group, table.map.split_of(partition).cloned());
+                if (checks_sizes || split.is_some()) && busy.insert(group) {
+                    let (tables, warnings) = (Arc::clone(&self), Arc::clone(&warnings));
+                    tasks.spawn(async move {
+                        match split {
+                            Some(split) => tables.carry_out(table, &split, &warnings).await,
+                            None => tables.split_if_oversized(&table.topic, group, &warnings).await,
+                        }
+                        group
+                    });
+                }
+            }
+        }
+    }
+
+    /// Returns the regions of sharded tables that this broker leads.
+    fn led_regions(&self) -> Vec<(Arc<RedisTable>, PartitionIndex)> {
+        let (mut running, mut last) = (self.regions.machines.running(), None);
+        running.retain(|(_, group)| self.leader(*group) == Some(self.regions.own));
+        running.sort();
+        let region = |(name, group): (String, GroupId)| {
+            last = self.redis_table(&name, last.as_ref()).ok();
+            let table = last.clone().filter(|table| table.is_sharded)?;
+            let found =
+                table.map.regions().iter().find(|it| table.partition(it.partition).group == group)?.partition;
+            Some((table, found))
+        };
+        running.into_iter().filter_map(region).collect()
+    }
+
+    async fn split_if_oversized(&self, topic: &TopicImage, group: GroupId, warnings: &LogLimit) {
+        let asked =
+            self.regions.machines.ask(group, Operation::Usage(<_>::default()), Freshness::ReplicaLocal);
+        let Ok(Ok(Outcome::Usage(usage))) = asked.await else { return };
+        if usage.has_garbage || usage.bytes <= region_bytes(&topic.configs) {
+            return;
+        }
+        let begun = match usage.middle_slot.and_then(|slot| u16::try_from(slot).ok()) {
+            Some(slot) => self.begin_split(topic, slot, None).await.map_err(|refused| refused.text),
+            None => {
+                Err("all its keys have the same slot. Use more hash tags, or smaller collections".to_owned())
+            }
+        };
+        if let Err(why) = begun
+            && warnings.admit(self.regions.clock.monotonic()).is_some()
+        {
+            let (partition, bytes) = (self.regions.view.name_of(group), usage.bytes);
+            tracing::warn!(
+                partition,
+                bytes,
+                why,
+                "a region exceeds raftline.table.region.bytes, but cannot be split"
+            );
+        }
+    }
+
+    /// Advances a split until it has committed, or until another broker leads its source.
+    async fn carry_out(&self, table: Arc<RedisTable>, split: &Split, warnings: &LogLimit) {
+        let [source, target] = [split.source, split.target].map(|partition| table.partition(partition).group);
+        let (partition, slot, clock) =
+            (self.regions.view.name_of(source), split.slots.start, self.regions.clock);
+        tracing::info!(partition, slot, target = split.target.0, "splitting the region");
+        let is_running = || {
+            let current = self.redis_table(&table.topic.name, Some(&table)).ok();
+            current.is_some_and(|it| {
+                it.topic.id == table.topic.id && it.map.split_of(split.source) == Some(split)
+            })
+        };
+        let (began, mut step) = (clock.monotonic(), SplitStep::probe());
+        while self.leader(source) == Some(self.regions.own) && is_running() {
+            let ask = async |group, request| {
+                let answer = self.regions.ask(group, request, None, Duration::ZERO).await;
+                answer
+                    .map(|outcome| SplitStep::after(split, outcome))
+                    .map_err(|error| error.as_str_name().to_owned())
+            };
+            let next = match step {
+                SplitStep::AskSource(request) => ask(source, request).await,
+                SplitStep::AskTarget(request) => ask(target, request).await,
+                SplitStep::Wait => {
+                    sleep(SPLIT_PAUSE).await;
+                    Ok(SplitStep::probe())
+                }
+                SplitStep::Commit => {
+                    let committed = self
+                        .cluster
+                        .execute(split_command(&table.topic, slot, SplitPhase::Commit), None)
+                        .await;
+                    if committed.is_ok() {
+                        self.splits.add(1);
+                        let took = clock.monotonic().since(began);
+                        tracing::info!(partition, slot, ?took, "the region has been split");
+                    }
+                    committed.map(|_| SplitStep::Wait).map_err(|refused| refused.text)
+                }
+            };
+            step = next.unwrap_or_else(|why| {
+                if warnings.admit(clock.monotonic()).is_some() {
+                    tracing::warn!(
+                        partition,
+                        slot,
+                        why,
+                        "a step of the region's split failed, and will be repeated"
+                    );
+                }
+                SplitStep::Wait
+            });
+        }
+    }
+}
+
+fn split_command(topic: &TopicImage, slot: u16, phase: SplitPhase) -> ControllerCommand {
+    ControllerCommand::SplitRegion { name: topic.name.clone(), id: topic.id, slot, phase }
+}

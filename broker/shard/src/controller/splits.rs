@@ -1,0 +1,54 @@
+//! Plans the two metadata changes of a region's split: adding the new partition, and making it the owner of its slots.
+
+use super::situation::{Plan, at_most};
+use crate::image::TopicImage;
+use crate::limits::REGIONS_MAX;
+use crate::topic_configs::regions::RegionMap;
+use crate::topic_configs::tables::TableKind;
+use crate::types::{ControllerError, ControllerReply, SplitPhase};
+use alloc::format;
+use alloc::vec::Vec;
+use raftline_proto::metadata::{MetadataRecord, PartitionRecord};
+use raftline_proto::resp::slots::SLOTS;
+
+/// Plans one phase of the split at `slot`. A repeated command changes nothing. `place` chooses the new partition.
+pub(super) fn plan(
+    topic: &TopicImage,
+    (slot, phase): (u16, SplitPhase),
+    place: impl FnOnce() -> Result<Vec<PartitionRecord>, ControllerError>,
+) -> Plan {
+    let (id, name, mut map) = (topic.id, &topic.name, RegionMap::of(&topic.configs));
+    let refuse = |why| Err(ControllerError::InvalidSplit { why });
+    if TableKind::of(&topic.configs) != Some(TableKind::ShardedRedis) {
+        return refuse(format!(
+            "{name} is not a sharded table. Create one with `raftline table create --sharded`"
+        ));
+    }
+    let owner = map.owner(slot).clone();
+    let mut records = Vec::new();
+    match (phase, map.split_of(owner.partition).map(|split| split.slots.start)) {
+        (SplitPhase::Commit, Some(running)) if running == slot => map.commit_split(slot),
+        (SplitPhase::Commit, _) => return Ok((records, ControllerReply::Done)),
+        (SplitPhase::Begin, Some(running)) if running == slot => return Ok((records, ControllerReply::Done)),
+        (SplitPhase::Begin, _) if slot >= SLOTS || slot == owner.slots.start => {
+            return refuse(format!(
+                "slot {slot} is not inside a region. Choose a slot below {SLOTS} at which no region of {name} starts"
+            ));
+        }
+        (SplitPhase::Begin, Some(running)) => {
+            let region = owner.partition;
+            return refuse(format!(
+                "region {region} is already splitting at slot {running}. Wait until that split ends"
+            ));
+        }
+        (SplitPhase::Begin, None) => {
+            at_most("number of regions of one table", topic.partitions.len() + 1, REGIONS_MAX.into())?;
+            map.begin_split(slot);
+            records.push(MetadataRecord::PartitionsAdded { id, partitions: place()? });
+        }
+    }
+    let mut configs = topic.configs.clone();
+    map.store(&mut configs);
+    records.push(MetadataRecord::TopicConfigured { id, configs });
+    Ok((records, ControllerReply::Done))
+}

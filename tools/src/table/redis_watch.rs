@@ -1,0 +1,99 @@
+//! `raftline table watch` for Redis tables. It consumes the table's topic, whose format `docs/redis.md` describes.
+
+use super::reads::{RowWriter, WatchArgs};
+use super::redis_keys::NO_REVISIONS;
+use crate::format::put_bytes;
+use crate::global_options::GlobalOptions;
+use anyhow::ensure;
+use raftline_client::{ConsumedRecord, ConsumerConfig, StartAt};
+use serde_json::json;
+use std::collections::BTreeSet;
+use std::io::Write as _;
+use std::time::Duration;
+
+pub(super) async fn watch(common: &GlobalOptions, args: WatchArgs) -> anyhow::Result<()> {
+    let client = common.client().await?;
+    let (table, mut consumer) = (client.redis_table(&args.table), client.consumer(ConsumerConfig::default()));
+    let (mut rows, mut assigned, mut start) = (RowWriter::new(common), BTreeSet::new(), StartAt::End);
+    let (mut checks, mut left) =
+        (tokio::time::interval(REGION_CHECK_INTERVAL), args.limit.unwrap_or(u64::MAX));
+    while left > 0 {
+        tokio::select! {
+            _ = checks.tick() => {
+                let regions = table.status().await?.regions;
+                ensure!(args.revision.is_none(), NO_REVISIONS);
+                for region in regions.into_iter().filter(|region| assigned.insert(region.partition)) {
+                    consumer.assign(table.name(), region.partition, start);
+                }
+                // A region that a split adds later may already have changes.
+                start = StartAt::Start;
+            }
+            record = consumer.next(), if !assigned.is_empty() => {
+                let record = record?;
+                if let Some(change) = KeyChange::of(&record).filter(|change| args.selection.contains(change.key)) {
+                    change.print(&record, &mut rows)?;
+                    left -= 1;
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+/// A record that changes a key, or an element of one.
+struct KeyChange<'a> {
+    key: &'a [u8],
+    element: Option<&'a [u8]>,
+}
+
+impl<'a> KeyChange<'a> {
+    /// Returns `None` for a record that clients do not notice, such as the copy that a split makes.
+    fn of(record: &'a ConsumedRecord) -> Option<Self> {
+        let name = record.key.as_deref().filter(|_| header(record, "cause") != Some(b"split"))?;
+        match name.strip_prefix(b"__raftline/") {
+            None => Some(Self { key: name, element: None }),
+            Some(rest) => match rest.strip_prefix(b"key/") {
+                Some(key) => Some(Self { key, element: None }),
+                None => Some(Self {
+                    key: header(record, "key")?,
+                    element: rest.splitn(3, |it| *it == b'/').nth(2),
+                }),
+            },
+        }
+    }
+
+    fn print(&self, record: &ConsumedRecord, rows: &mut RowWriter) -> std::io::Result<()> {
+        let action = match (self.element, &record.value) {
+            (None, Some(_)) => "put",
+            (None, None) => "delete",
+            (Some(_), Some(_)) => "put-element",
+            (Some(_), None) => "delete-element",
+        };
+        let kind = header(record, "type").map(|kind| [b"(", kind, b")"].concat());
+        let (place, value) =
+            (format!("{}/{}", record.partition, record.offset), kind.as_deref().or(record.value.as_deref()));
+        let fields: Vec<&[u8]> = [place.as_bytes(), action.as_bytes(), self.key]
+            .into_iter()
+            .chain(self.element)
+            .chain(value)
+            .collect();
+        rows.write(&fields, || {
+            let mut document =
+                json!({ "type": action, "partition": record.partition.0, "offset": record.offset.0 });
+            let parts =
+                [("key", Some(self.key)), ("element", self.element), ("value", record.value.as_deref())];
+            parts
+                .into_iter()
+                .filter(|(_, part)| part.is_some())
+                .for_each(|(name, part)| put_bytes(&mut document, name, part));
+            document
+        })?;
+        rows.stdout.flush()
+    }
+}
+
+fn header<'a>(record: &'a ConsumedRecord, name: &str) -> Option<&'a [u8]> {
+    record.headers.iter().find(|header| header.name == name)?.value.as_deref()
+}
+
+const REGION_CHECK_INTERVAL: Duration = Duration::from_millis(500);

@@ -1,0 +1,157 @@
+//! The Redis listener, and the CLI for Redis tables.
+
+use crate::common::Broker;
+use crate::common::three::{ThreeBrokers, WAIT_MAX, until_said};
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{Shutdown, TcpStream};
+use std::path::Path;
+
+fn words(line: &str) -> Vec<&str> {
+    line.split(' ').collect()
+}
+
+fn address(data_dir: &Path) -> String {
+    std::fs::read_to_string(data_dir.join("redis.addr")).unwrap().trim().to_owned()
+}
+
+/// Sends all of `input` before it reads anything, and returns the replies with spaces for line ends.
+fn exchange(data_dir: &Path, input: impl AsRef<[u8]>) -> String {
+    let (mut socket, mut replies) = (TcpStream::connect(address(data_dir)).unwrap(), Vec::new());
+    socket.set_read_timeout(Some(WAIT_MAX)).unwrap();
+    socket.set_write_timeout(Some(WAIT_MAX)).unwrap();
+    socket.write_all(input.as_ref()).unwrap();
+    socket.shutdown(Shutdown::Write).unwrap();
+    socket.read_to_end(&mut replies).unwrap();
+    String::from_utf8_lossy(&replies).replace("\r\n", " ").trim_end().to_owned()
+}
+
+fn start() -> Broker {
+    let mut broker = Broker::start();
+    broker.kill();
+    broker.start_again(&["--redis", "127.0.0.1:0"]);
+    broker
+}
+
+#[test]
+fn a_pipeline_is_answered_in_order_and_survives_a_kill() {
+    let mut broker = start();
+    let replies = exchange(
+        broker.data(),
+        "SET a 1\nPING\nINCR a\nEVAL x 0\nMULTI\nGET a\nECHO e\nLPOP a\nEXEC\nQUIT\nDEL a\n",
+    );
+    let expected = "+OK +PONG :2 -ERR unknown command 'EVAL', with args beginning with: 'x' '0'  +OK +QUEUED +QUEUED +QUEUED \
+        *3 $1 2 $1 e -WRONGTYPE Operation against a key holding the wrong kind of value +OK";
+    assert_eq!(replies, expected);
+    broker.kill();
+    broker.start_again(&["--redis", "127.0.0.1:0"]);
+    assert_eq!(exchange(broker.data(), "GET a\n"), "$1 2");
+    assert!(exchange(broker.data(), "HELLO 3\nGET b\nZINCRBY z 1.5 m\n").ends_with("_ ,1.5"));
+    assert_eq!(
+        broker
+            .text(&words(r"consume redis --until-end -f %k=%s\n"), b"")
+            .lines()
+            .filter(|it| *it == "a=2")
+            .count(),
+        1
+    );
+    assert!(broker.refused(&words("produce redis"), b"record\n").contains("is a table"));
+}
+
+#[test]
+fn bad_input_gets_an_error_after_the_earlier_replies() {
+    let broker = start();
+    let replies = exchange(broker.data(), "SET a 1\n*2\r\n$3\r\nGET\r\n$9000000\r\n");
+    assert_eq!(replies, "+OK -ERR Protocol error: invalid bulk length (a command may have at most 8 MiB)");
+    assert_eq!(exchange(broker.data(), "POST / HTTP/1.1\r\nHost: x\r\n\r\nDEL a\r\n"), "");
+    let large = format!("*3\r\n$3\r\nSET\r\n$1\r\na\r\n$5000000\r\n{}\r\n", "x".repeat(5_000_000));
+    let replies = exchange(broker.data(), format!("MULTI\n{large}{large}EXEC\nGET a\n"));
+    assert!(replies.contains("at most 8 MiB") && replies.ends_with("previous errors. $1 1"), "{replies}");
+}
+
+#[test]
+fn a_client_may_send_a_long_pipeline_before_it_reads() {
+    let (broker, line) = (start(), format!("SET a {} GET\n", "x".repeat(20_000)));
+    assert_eq!(exchange(broker.data(), line.repeat(1000)).matches("$20000").count(), 999);
+}
+
+#[test]
+fn the_table_commands_work_for_both_kinds_of_redis_table() {
+    let broker = Broker::start();
+    for (name, option) in [("single", "--redis"), ("sharded", "--sharded --regions 3")] {
+        let line = |command: &str| format!("table {}", command.replace('@', name));
+        let run = |command: &str| broker.text(&words(&line(command)), b"");
+        let refused = |command: &str| broker.refused(&words(&line(command)), b"");
+        run(&format!("create @ {option}"));
+        assert!(run(&format!("create @ {option} --if-not-exists")).contains("already exists"));
+        assert!(refused("create @ --if-not-exists").contains("required kind"));
+        for key in ["a/1", "a/2", "b"] {
+            run(&format!("put @ {key} old --if-absent"));
+        }
+        assert!(refused("put @ b new --if-value other").contains("--if-value"));
+        run("put @ b new --if-value old");
+        assert_eq!(
+            [run("get @ b"), run("scan @"), run("scan @ --keys-only --reverse -n 1")],
+            ["new", "a/1\told\na/2\told\nb\tnew\n", "b\n"]
+        );
+        assert!(
+            refused("get @ c").contains("has no key")
+                && refused("scan @ --revision 1").contains("no revisions")
+        );
+        assert_eq!(broker.json(&words(&line("describe @")), b"")["keys"], 3);
+        assert_eq!(
+            [run("delete @ --prefix a/"), run("delete @ --all")],
+            ["Deleted 2 keys\n", "Deleted 1 key\n"]
+        );
+
+        let mut watch = broker.spawn(&words(&line("watch @ b -n 1")));
+        until_said("true", || (run("put @ b seen"), watch_has_ended(&watch)).1.to_string());
+        let mut row = String::new();
+        BufReader::new(watch.stdout.take().unwrap()).read_line(&mut row).unwrap();
+        assert!(watch.wait().unwrap().success() && row.ends_with("\tput\tb\tseen\n"), "{row}");
+    }
+    assert!(broker.refused(&words("table split single"), b"").contains("not a sharded table"));
+    assert!(
+        broker
+            .refused(&words("topic alter sharded --config raftline.table.regions=0"), b"")
+            .contains("controller maintains")
+    );
+    assert!(broker.refused(&words("table split sharded --at 5461"), b"").contains("not inside a region"));
+    for table in ["single", "sharded", "etcd-kind"] {
+        let report = broker.json(
+            &words(&format!("bench table --table {table} --keys 50 --clients 2 --pipeline 5 --duration 0.2")),
+            b"",
+        );
+        assert!(report["records"].as_u64().unwrap() > 0, "{report}");
+    }
+}
+
+/// Returns whether a child has exited, without reaping it.
+fn watch_has_ended(child: &std::process::Child) -> bool {
+    std::fs::read_to_string(format!("/proc/{}/stat", child.id())).unwrap().contains(") Z ")
+}
+
+#[test]
+fn regions_split_by_size_and_clients_are_redirected_to_their_leaders() {
+    let three = ThreeBrokers::start_all_with(1, &["--redis", "127.0.0.1:0"]);
+    three.text(&words("table create redis --sharded --region-size 100KiB"));
+    three.text(&words("bench table --table redis --keys 700 --duration 0"));
+    until_said("2 regions", || three.text(&words("table list")));
+    until_said("false", || three.text(&words("table describe redis")).contains("splitting").to_string());
+    assert!(three.text(&words("table split redis --at 100")).contains("the new region 2 has slots 100-"));
+    assert_eq!(three.run(&words("table describe redis")).1["keys"], 700);
+
+    until_said("one owner", || {
+        let replies = [1, 2, 3].map(|node| exchange(&three.data_dir(node), "SET a 1\n"));
+        let owner =
+            replies.iter().position(|reply| reply == "+OK").map(|index| address(&three.data_dir(index + 1)));
+        let redirected = replies
+            .iter()
+            .filter(|reply| Some(*reply) == owner.as_ref().map(|it| format!("-MOVED 15495 {it}")).as_ref());
+        if redirected.count() == 2 { "one owner".into() } else { format!("{replies:?}") }
+    });
+    let replies = exchange(&three.data_dir(1), "MGET a b\nREADONLY\nGET a\nCLUSTER SLOTS\n");
+    assert!(
+        replies.starts_with("-CROSSSLOT") && replies.contains("+OK $1 1 *3 *3 :0 :99 *4 $9 127.0.0.1"),
+        "{replies}"
+    );
+}
