@@ -1,19 +1,14 @@
 """Shared parts of the etcd checks: brokers with an etcd listener, real etcd members, and the Go programs."""
 
 import atexit
-import contextlib
-import os
 import pathlib
-import queue
-import shutil
 import signal
 import subprocess
 import sys
 import tempfile
-import threading
 
-from harness import BROKERS, TARGET, Cluster, checked, one_at_a_time, wait_for
-from programs import go
+from drivers import build_go
+from harness import BROKERS, TARGET, Cluster, wait_for
 from secured import Secured
 
 # The default of --etcd-table.
@@ -26,23 +21,7 @@ UPSTREAM = {"etcd": "go.etcd.io/etcd/server/v3", "etcdctl": "go.etcd.io/etcd/etc
 
 def build(*names):
     """Builds etcdctl and the named programs into PROGRAMS. A name is `etcd` or a package of etcd_go, which is linted first."""
-    with one_at_a_time("etcd-go"):
-        PROGRAMS.mkdir(parents=True, exist_ok=True)
-        command = go(BUILD)
-        # Go completes go.mod and writes go.sum, so it works on a copy.
-        copy = BUILD / "src"
-        shutil.rmtree(copy, ignore_errors=True)
-        shutil.copytree(SOURCES, copy)
-        settings = {"GOFLAGS": "-mod=mod -buildvcs=false", "GOWORK": "off", "CGO_ENABLED": "0", "GOTOOLCHAIN": "auto"}
-        options = {"cwd": copy, "env": os.environ | settings}
-        root = checked("find gofmt", [command, "env", "GOROOT"], **options).strip()
-        if unformatted := checked("run gofmt", [f"{root}/bin/gofmt", "-d", "."], **options):
-            sys.exit(f"The Go sources are not formatted:\n{unformatted}")
-        for name in ("etcdctl", *names):
-            package = UPSTREAM.get(name, f"./{name}")
-            checked(f"build {name}", [command, "build", "-o", PROGRAMS / name, package], **options)
-            if name not in UPSTREAM:
-                checked(f"vet {name}", [command, "vet", "./common", package], **options)
+    build_go(SOURCES, BUILD, {name: UPSTREAM.get(name, f"./{name}") for name in ("etcdctl", *names)})
 
 
 class Endpoints:
@@ -136,36 +115,3 @@ class EtcdMembers(Endpoints, Cluster):
 
     def complaints(self):
         return []
-
-
-class Dialogue(contextlib.AbstractContextManager):
-    """A running program that exchanges lines with the script. Leaving the `with` block kills the program."""
-
-    def __init__(self, command, **options):
-        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
-        self.process = subprocess.Popen([str(word) for word in command], **pipes, **options)
-        self.lines = queue.SimpleQueue()
-        threading.Thread(target=self._collect, daemon=True).start()
-
-    def _collect(self):
-        for line in self.process.stdout:
-            self.lines.put(line.rstrip("\n"))
-        self.lines.put(None)
-
-    def read(self, seconds=30):
-        """Returns the next line of output. Fails if the program exits or stays silent for `seconds`."""
-        name = pathlib.Path(self.process.args[0]).name
-        try:
-            line = self.lines.get(timeout=seconds)
-        except queue.Empty:
-            raise AssertionError(f"{name} printed nothing for {seconds} s") from None
-        assert line is not None, f"{name} exited with status {self.process.wait()}"
-        return line
-
-    def ask(self, line, seconds=90):
-        print(line, file=self.process.stdin, flush=True)
-        return self.read(seconds)
-
-    def __exit__(self, *_):
-        self.process.kill()
-        self.process.wait()

@@ -1,0 +1,129 @@
+"""Shared parts of the Redis checks: brokers with a Redis listener, a Valkey server, and a minimal client."""
+
+import contextlib
+import json
+import pathlib
+import shutil
+import socket
+import subprocess
+import sys
+import tempfile
+
+from drivers import build_go
+from harness import TARGET, Cluster, checked, one_at_a_time, wait_for
+from secured import Secured
+
+# The default of --redis-table.
+TABLE = "redis"
+VALKEY_VERSION = "9.1"
+PROGRAMS = TARGET.resolve() / "redis-go/bin"
+
+
+def build(name):
+    """Builds a package of redis_go, and returns the path of its program."""
+    build_go(pathlib.Path(__file__).with_name("redis_go"), PROGRAMS.parent, {name: f"./{name}"})
+    return PROGRAMS / name
+
+
+class Error(str):
+    """An error reply."""
+
+
+class Connection(contextlib.AbstractContextManager):
+    """A client that keeps the exact type of each reply. A RESP3 type other than an array is a pair of its marker and its content."""
+
+    def __init__(self, port):
+        self.socket = socket.create_connection(("127.0.0.1", port), timeout=60)
+        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        self.input = self.socket.makefile("rb")
+
+    def pipeline(self, commands):
+        encoded = []
+        for command in commands:
+            words = [word if isinstance(word, bytes) else str(word).encode() for word in command]
+            encoded.append(b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%s\r\n" % (len(word), word) for word in words))
+        self.socket.sendall(b"".join(encoded))
+        return [self.read() for _ in encoded]
+
+    def __call__(self, *command):
+        return self.pipeline([command])[0]
+
+    def read(self):
+        line = self.input.readline()
+        if not line:
+            raise ConnectionError("the server closed the connection")
+        marker, text = line[:1].decode(), line[1:-2].decode(errors="replace")
+        if marker in "$*" and text == "-1":
+            return ("null", marker)
+        if marker in "$=":
+            return self.input.read(int(text) + 2)[:-2]
+        if marker in "*~%":
+            items = [self.read() for _ in range(int(text) * (2 if marker == "%" else 1))]
+            return items if marker == "*" else (marker, items)
+        return {"+": str, "-": Error, ":": int}.get(marker, lambda text: (marker, text))(text)
+
+    def __exit__(self, *_):
+        self.input.close()
+        self.socket.close()
+
+
+class Brokers(Cluster):
+    """Three brokers with a Redis listener. `create` holds options of `raftline table create`; without it, the first command creates the table."""
+
+    redis = ()
+    scheme = ""
+
+    def __init__(self, create=None, **flags):
+        super().__init__(**flags)
+        if create is not None:
+            self.do(f"table create {TABLE} {create}")
+
+    def listeners(self, broker):
+        self.redis = self.redis or self._free_ports(self.size)
+        return [*super().listeners(broker), f"--redis={self.scheme}127.0.0.1:{self.redis[broker - 1]}"]
+
+    @property
+    def addresses(self):
+        return [f"127.0.0.1:{port}" for port in self.redis]
+
+    def regions(self):
+        described = self.cli(f"table describe {TABLE} --output json")
+        assert described.returncode == 0, described.stdout
+        return json.loads(described.stdout)["regions"]
+
+
+class SecuredBrokers(Brokers, Secured):
+    """Three brokers whose Redis listener requires TLS and a login."""
+
+    scheme = "sasl+tls://"
+
+
+class Valkey(contextlib.AbstractContextManager):
+    """One Valkey server on a free port. It comes from the PATH, or else from conda-forge."""
+
+    def __init__(self, cluster, *options):
+        (self.port,) = cluster._free_ports(1)
+        self.directory = tempfile.mkdtemp(prefix="raftline-valkey-")
+        command = [valkey_server(), "--bind", "127.0.0.1", "--port", str(self.port), "--dir", self.directory, "--save", "", *options]
+        self.process = subprocess.Popen(command, stdout=subprocess.DEVNULL)
+        wait_for("Valkey listens", self._listens)
+
+    def _listens(self):
+        with contextlib.suppress(OSError), Connection(self.port) as connection:
+            return connection("PING") == "PONG"
+
+    def __exit__(self, *_):
+        self.process.kill()
+        self.process.wait()
+        shutil.rmtree(self.directory)
+
+
+def valkey_server():
+    installed = pathlib.Path(shutil.which("valkey-server") or TARGET / "valkey/bin/valkey-server")
+    with one_at_a_time("valkey"):
+        if not installed.exists():
+            if not shutil.which("micromamba"):
+                sys.exit(f"Valkey {VALKEY_VERSION} is missing: put valkey-server or micromamba on the PATH")
+            package = f"valkey-server={VALKEY_VERSION}"
+            checked("install Valkey", ["micromamba", "create", "-q", "-y", "-p", TARGET / "valkey", "-c", "conda-forge", package])
+    return installed
