@@ -25,6 +25,9 @@ pub mod machine_calls {
         /// Whether `request` is a `redis.RegionRequest`. Since feature level 14.
         #[prost(bool, tag = "5")]
         pub is_redis: bool,
+        /// Whether `request` is a `shares.Call`. Since feature level 15.
+        #[prost(bool, tag = "6")]
+        pub is_share: bool,
     }
 }
 /// A request to a transaction coordinator, or a marker for a partition's leader.
@@ -211,7 +214,7 @@ pub struct CoordinateRequest {
     pub cluster_name: ::prost::alloc::string::String,
     #[prost(
         oneof = "coordinate_request::Command",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23"
     )]
     pub command: ::core::option::Option<coordinate_request::Command>,
 }
@@ -265,6 +268,9 @@ pub mod coordinate_request {
         /// Since feature level 14.
         #[prost(message, tag = "22")]
         SplitRegion(super::SplitRegion),
+        /// Since feature level 15. `name` is the id of the group.
+        #[prost(message, tag = "23")]
+        AlterGroup(super::AlterTopic),
     }
 }
 /// Begins or commits the split of a sharded table's region.

@@ -1,7 +1,7 @@
 //! Raftline's shared data types: ids, units and all byte layouts, without any behaviour.
 //!
 //! Without features, this crate is `no_std`, reads no clock and does no I/O. The pure crates (`raft`, `broker/shard`)
-//! use it that way. The feature `std` adds compression, `tables` adds the messages of tables, and `grpc` adds the
+//! use it that way. The feature `std` adds compression, `tables` adds the messages of state machines, and `grpc` adds the
 //! generated services.
 //!
 //! In reading order: [`ids`], [`time`], [`limits`], [`cursor`], [`entry`], [`metadata`], [`access`], [`payload`],
@@ -23,6 +23,8 @@ pub mod metadata;
 pub mod payload;
 pub mod producers;
 pub mod resp;
+#[cfg(feature = "tables")]
+pub mod shares;
 pub mod snapshot;
 pub mod transactions;
 

@@ -58,6 +58,8 @@ pub enum MetadataRecord {
     BrokerRemoved { node: NodeId, incarnation: Incarnation },
     /// Replaces all of a broker's dynamic configs. Since feature level 6.
     BrokerConfigured { node: NodeId, configs: BTreeMap<String, String> },
+    /// Replaces all of a share group's configs. Since feature level 15.
+    GroupConfigured { group: String, configs: BTreeMap<String, String> },
     /// Changes a user, an ACL or a quota. Since feature level 10.
     Access(AccessRecord),
     /// Sets the brokers that should be the voters of the metadata group. Since feature level 6.

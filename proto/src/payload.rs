@@ -33,6 +33,7 @@
 //!  23 CoordinatorRecovered u64 epoch
 //!  24 LeadersPinned    u128 id, u8 1 if they are pinned, u32 partitions, u32 each, ascending; since level 8
 //!  25 Access           a user, an ACL or a quota, see `payload/access.rs`; since level 10
+//!  26 GroupConfigured  text group, configs; since level 15
 //! partitions  u32 count, each: u64 group, u8 replicas, u32 each               preferred leader first
 //! listeners   u32 count, each: text name, text kafka address                  names ascending
 //! configs     u32 count, each: text name, text value                          names ascending
@@ -47,6 +48,7 @@ mod access;
 mod error;
 mod partitions;
 mod schemas;
+mod tags;
 
 pub use error::PayloadError;
 
@@ -62,6 +64,7 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use partitions::{get_extended, get_partitions, get_placed, is_extended, put_partitions, put_placed};
+use tags::*;
 
 /// The base version of the layouts described in the module documentation.
 pub const VERSION: u16 = 1;
@@ -226,6 +229,11 @@ fn put_record(writer: &mut Writer, record: &MetadataRecord) -> Result<(), Payloa
             writer.u32(node.0);
             writer.u64(incarnation.0);
         }
+        MetadataRecord::GroupConfigured { group, configs } => {
+            writer.u8(TAG_GROUP_CONFIGURED);
+            put_text(writer, "bytes of a group id", group, limits::TEXT_BYTES_MAX)?;
+            put_configs(writer, configs)?;
+        }
         MetadataRecord::BrokerConfigured { node, configs } => {
             writer.u8(TAG_BROKER_CONFIGURED);
             writer.u32(node.0);
@@ -343,6 +351,10 @@ fn get_record(reader: &mut Reader<'_>) -> Result<MetadataRecord, PayloadError> {
             node: NodeId(reader.u32()?),
             incarnation: Incarnation(reader.u64()?),
         },
+        TAG_GROUP_CONFIGURED => {
+            let group = reader.text(limits::TEXT_BYTES_MAX)?;
+            MetadataRecord::GroupConfigured { group, configs: get_configs(reader)? }
+        }
         TAG_BROKER_CONFIGURED => {
             MetadataRecord::BrokerConfigured { node: NodeId(reader.u32()?), configs: get_configs(reader)? }
         }
@@ -561,32 +573,6 @@ fn at_most(what: &'static str, found: usize, max: usize) -> Result<(), PayloadEr
         Err(PayloadError::Limit { what, found: found as u64, max: max as u64 })
     }
 }
-
-const TAG_CLUSTER: u8 = 1;
-const TAG_BROKER: u8 = 2;
-const TAG_TOPIC_CREATED: u8 = 3;
-const TAG_TOPIC_DELETED: u8 = 4;
-const TAG_TOPIC_CONFIGURED: u8 = 5;
-const TAG_PARTITIONS_ADDED: u8 = 6;
-const TAG_PRODUCER_IDS: u8 = 7;
-const TAG_BROKER_WITH_KAFKA: u8 = 8;
-const TAG_BROKER_WITH_LISTENERS: u8 = 9;
-const TAG_FEATURE_LEVEL: u8 = 10;
-const TAG_GROUPS: u8 = 11;
-const TAG_SCHEMA: u8 = 12;
-const TAG_SUBJECT_VERSION: u8 = 13;
-const TAG_SUBJECT_VERSION_REMOVED: u8 = 14;
-const TAG_SUBJECT_CONFIGURED: u8 = 15;
-const TAG_SCHEMA_IDS: u8 = 16;
-const TAG_PARTITION_PLACED: u8 = 17;
-const TAG_BROKER_REMOVED: u8 = 18;
-const TAG_COORDINATOR_VOTERS: u8 = 19;
-const TAG_BROKER_IN_RACK: u8 = 20;
-const TAG_BROKER_CONFIGURED: u8 = 21;
-const TAG_PARTITION_EXTENDED: u8 = 22;
-const TAG_COORDINATOR_RECOVERED: u8 = 23;
-const TAG_LEADERS_PINNED: u8 = 24;
-const TAG_ACCESS: u8 = 25;
 
 /// The size of the shortest record: a tag, an empty text and a `u32`.
 const RECORD_BYTES_MIN: usize = 7;

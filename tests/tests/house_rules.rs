@@ -88,6 +88,7 @@ const MODULE_LAYERS: [ModuleLayers; 2] = [
             ("machine", &[]),
             ("runtime", &["machine"]),
             ("consumer_groups", &["machine"]),
+            ("shares", &["machine"]),
             ("tables", &["machine"]),
             ("redis", &["machine", "tables"]),
             ("transactions", &["machine"]),

@@ -26,10 +26,12 @@ pub(crate) fn replies(
             if let Err(why) = broker.identity.check_cluster(&batch.cluster_name) {
                 return Poll::Ready(Some(Err(Status::failed_precondition(why))));
             }
-            for Call { id, group, request, is_transactional, is_redis } in batch.calls {
+            for Call { id, group, request, is_transactional, is_redis, is_share } in batch.calls {
                 let group = GroupId(group);
                 let answering = if is_transactional {
                     Arc::clone(&broker.transactions).answer_forwarded(group, request).boxed().left_future()
+                } else if is_share {
+                    Arc::clone(&broker.shares).answer_forwarded(group, request).boxed().left_future()
                 } else if is_redis {
                     broker.tables.answer_for_region(group, request).boxed().left_future()
                 } else {

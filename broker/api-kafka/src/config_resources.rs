@@ -1,17 +1,17 @@
 //! ListConfigResources (KIP-1142).
 
 use super::call::Call;
-use super::configs::{BROKER, TOPIC};
+use super::configs::{BROKER, GROUP, TOPIC};
 use super::listener::{ListenerState, text};
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::kafka_protocol::messages::list_config_resources_response::ConfigResource;
 use raftline_kafka::kafka_protocol::messages::{ListConfigResourcesRequest, ListConfigResourcesResponse};
 
-/// Kafka's config resource types for broker loggers, client metrics and groups. Raftline has no configs of these types,
+/// Kafka's config resource types for broker loggers and client metrics. Raftline has no configs of these types,
 /// so none are listed.
-const TYPES_WITHOUT_CONFIGS: [i8; 3] = [8, 16, 32];
+const TYPES_WITHOUT_CONFIGS: [i8; 2] = [8, 16];
 
-/// Lists the topics and brokers as config resources. An empty list of resource types asks for all types. Version 0 of
+/// Lists the topics, the brokers and the groups that have configs. An empty list of resource types asks for all types. Version 0 of
 /// the request asks only for client metrics.
 pub(crate) async fn list(
     listener: &ListenerState,
@@ -19,7 +19,8 @@ pub(crate) async fn list(
     request: ListConfigResourcesRequest,
 ) -> ListConfigResourcesResponse {
     let (response, types) = (ListConfigResourcesResponse::default(), request.resource_types);
-    if !types.iter().all(|kind| [TOPIC, BROKER].contains(kind) || TYPES_WITHOUT_CONFIGS.contains(kind)) {
+    if !types.iter().all(|kind| [TOPIC, BROKER, GROUP].contains(kind) || TYPES_WITHOUT_CONFIGS.contains(kind))
+    {
         return response.with_error_code(ErrorCode::UnsupportedVersion.code());
     }
     let is_wanted = |kind| call.version() > 0 && (types.is_empty() || types.contains(&kind));
@@ -35,6 +36,9 @@ pub(crate) async fn list(
     }
     if is_wanted(BROKER) {
         resources.extend(image.brokers.keys().map(|node| resource(BROKER, &node.to_string())));
+    }
+    if is_wanted(GROUP) {
+        resources.extend(image.group_configs.keys().map(|group| resource(GROUP, group)));
     }
     response.with_config_resources(resources)
 }

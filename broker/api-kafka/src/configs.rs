@@ -1,4 +1,4 @@
-//! DescribeConfigs, AlterConfigs and IncrementalAlterConfigs, for topics and brokers.
+//! DescribeConfigs, AlterConfigs and IncrementalAlterConfigs, for topics, brokers and share groups.
 
 use super::broker_configs::{self, BrokerConfig};
 use super::call::Call;
@@ -19,6 +19,7 @@ use raftline_proto::access::{Operation, Resource};
 use raftline_proto::ids::NodeId;
 use raftline_services::cluster::configs::{ConfigChange, ConfigOwner};
 use raftline_shard::controller::broker_configs::BROKER_CONFIG_KEYS;
+use raftline_shard::controller::group_configs::{DEAD_LETTER_TOPIC, GROUP_CONFIG_KEYS};
 use raftline_shard::topic_configs::{CONFIG_KEYS, ConfigKey, ConfigKind, ListChange, effective};
 use std::collections::BTreeMap;
 
@@ -96,6 +97,11 @@ fn described(
             }
             told.sort_by(|one, other| one.name.cmp(&other.name));
             Ok(told)
+        }
+        GROUP => {
+            let set = listener.broker.cluster.configs_set(owner(GROUP, &resource.resource_name)?);
+            let keys = GROUP_CONFIG_KEYS.iter().filter(|key| asked(key.name));
+            Ok(keys.map(|key| describe_key(key, (&set, FROM_GROUP), 1, synonyms, documentation)).collect())
         }
         other => {
             Err((ErrorCode::InvalidRequest, format!("resources of type {other} have no configs in Raftline")))
@@ -175,7 +181,13 @@ pub(crate) async fn alter(
                 acl_resource(resource.resource_type, &resource.resource_name),
             )?;
             let owner = owner(resource.resource_type, &resource.resource_name)?;
-            let wanted = wanted.filter(|(name, value)| value.is_some() || is_known(owner, name)).collect();
+            let wanted: BTreeMap<_, _> =
+                wanted.filter(|(name, value)| value.is_some() || is_known(owner, name)).collect();
+            require_dead_letter_topic(
+                listener,
+                call,
+                wanted.get(DEAD_LETTER_TOPIC.name).and_then(Option::as_ref),
+            )?;
             let cluster = &listener.broker.cluster;
             let done = cluster.replace_configs(owner, wanted, request.validate_only).await;
             done.map_err(errors::no_topic)
@@ -228,6 +240,13 @@ pub(crate) async fn alter_incrementally(
             let mut changes = changes?;
             let owner = owner(resource.resource_type, &resource.resource_name)?;
             changes.retain(|(name, change)| *change != ConfigChange::Reset || is_known(owner, name));
+            for (name, change) in &changes {
+                if let ConfigChange::Set(topic) = change
+                    && name == DEAD_LETTER_TOPIC.name
+                {
+                    require_dead_letter_topic(listener, call, Some(topic))?;
+                }
+            }
             let cluster = &listener.broker.cluster;
             let done = cluster.alter_configs(owner, changes, request.validate_only).await;
             done.map_err(errors::no_topic)
@@ -244,9 +263,19 @@ pub(crate) async fn alter_incrementally(
     IncrementalAlterConfigsResponse::default().with_responses(responses)
 }
 
+/// Checks that the client may write to the topic that it makes a group's dead-letter topic.
+fn require_dead_letter_topic(
+    listener: &ListenerState,
+    call: &Call,
+    topic: Option<&String>,
+) -> Result<(), KafkaError> {
+    let topic = topic.map(|topic| topic.trim()).filter(|topic| !topic.is_empty());
+    topic.map_or(Ok(()), |topic| listener.require(call, Operation::Write, Resource::topic(topic)))
+}
+
 /// Returns false for an unknown topic config. As in Kafka, resetting such a config succeeds and has no effect.
 fn is_known(owner: ConfigOwner<'_>, name: &str) -> bool {
-    matches!(owner, ConfigOwner::Broker(_)) || ConfigKey::find(name).is_some()
+    !matches!(owner, ConfigOwner::Topic(_)) || ConfigKey::find(name).is_some()
 }
 
 fn owner(resource_type: i8, name: &str) -> Result<ConfigOwner<'_>, KafkaError> {
@@ -256,7 +285,9 @@ fn owner(resource_type: i8, name: &str) -> Result<ConfigOwner<'_>, KafkaError> {
             .parse()
             .map(|node| ConfigOwner::Broker(NodeId(node)))
             .or(Err("specify one broker by its id: cluster-wide broker configs are not supported")),
-        _ => Err("only the configs of topics and brokers can be changed"),
+        GROUP if name.is_empty() => Err("specify a group by its id: default group configs are not supported"),
+        GROUP => Ok(ConfigOwner::Group(name)),
+        _ => Err("only the configs of topics, brokers and groups can be changed"),
     };
     owner.map_err(|why| (ErrorCode::InvalidRequest, why.into()))
 }
@@ -264,18 +295,24 @@ fn owner(resource_type: i8, name: &str) -> Result<ConfigOwner<'_>, KafkaError> {
 /// Returns the ACL resource on which a client needs permission to access these configs. For broker configs, that is the
 /// cluster.
 const fn acl_resource(resource_type: i8, name: &str) -> Resource<'_> {
-    if resource_type == TOPIC { Resource::topic(name) } else { Resource::CLUSTER }
+    match resource_type {
+        TOPIC => Resource::topic(name),
+        GROUP => Resource::group(name),
+        _ => Resource::CLUSTER,
+    }
 }
 
 // Resource types.
 pub(crate) const TOPIC: i8 = 2;
 pub(crate) const BROKER: i8 = 4;
+pub(crate) const GROUP: i8 = 32;
 
 // Config sources.
 const FROM_TOPIC: i8 = 1;
 const FROM_RUNNING_BROKER: i8 = 2;
 const FROM_BROKER: i8 = 4;
 const FROM_DEFAULT: i8 = 5;
+const FROM_GROUP: i8 = 8;
 
 // Config value types.
 pub(crate) const BOOLEAN: i8 = 1;

@@ -78,6 +78,7 @@ pub(crate) async fn serve(listener: Arc<ListenerState>, connection: Connection) 
         ended = with_batched_wakes(inbound.run()) => ended,
         () = listener.stop.cancelled() => Err(CloseReason::Stopping),
     };
+    listener.share_sessions.close_all(number);
     let ended = match written.await {
         Ok(Err(close)) => Err(close),
         Ok(Ok(())) | Err(_) => ended,
@@ -317,7 +318,7 @@ impl ConnectionReader {
         drop(self.undecided.acquire_many(all).await.map_err(|_| CloseReason::Stopping)?);
         let context = Arc::clone(&call.context);
         let later = self.serve(properties.overlap, call, body).await?;
-        if request.header.api == Api::Fetch {
+        if matches!(request.header.api, Api::Fetch | Api::ShareFetch) {
             // The handler has already charged the response to the quota and reported the throttle time.
             self.muted = self.muted.max(self.listener.broker.admission.charge(&context, QuotaKind::Fetch, 0));
         }
@@ -335,7 +336,7 @@ impl ConnectionReader {
         let kinds: &[_] = match api {
             Api::ApiVersions => &[],
             Api::Produce => &[QuotaKind::Produce, QuotaKind::RequestTime],
-            Api::Fetch => &[QuotaKind::Fetch, QuotaKind::RequestTime],
+            Api::Fetch | Api::ShareFetch => &[QuotaKind::Fetch, QuotaKind::RequestTime],
             _ => &[QuotaKind::RequestTime],
         };
         for kind in kinds {

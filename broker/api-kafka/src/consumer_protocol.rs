@@ -34,6 +34,12 @@ pub(crate) async fn heartbeat(
     {
         return response.with_error_code(error.code()).with_error_message(Some(text(why)));
     }
+    if request.member_epoch == 0 && listener.broker.shares.exists(&group).await {
+        let why = "the group is a share group, not a consumer group: choose another id";
+        return response
+            .with_error_code(GroupError::GroupIdNotFound.code())
+            .with_error_message(Some(text(why)));
+    }
     let names = |names: Vec<TopicName>| names.iter().map(|name| name.to_string()).collect();
     let asked = ConsumerHeartbeat {
         group: group.clone(),

@@ -4,8 +4,8 @@ use super::call::{Call, CloseReason, EncodedResponse, HandlerOutput, PendingResp
 use super::listener::ListenerState;
 use super::{
     acls, committed_offsets, config_resources, configs, consumer_protocol, deletion, elections, fetch,
-    groups, log_dirs, metadata, offsets, produce, quorum, quotas, reassignments, sasl, topic_pages, topics,
-    transaction_admin, transactions, unregister_broker, users,
+    groups, log_dirs, metadata, offsets, produce, quorum, quotas, reassignments, sasl, share_fetch,
+    share_groups, topic_pages, topics, transaction_admin, transactions, unregister_broker, users,
 };
 use raftline_kafka::api::{Api, ServedApis};
 use raftline_kafka::api_versions::{ApiVersionsRequest, Features};
@@ -128,6 +128,13 @@ apis! {
     ConsumerGroupDescribe: consumer_protocol::describe, Describe, EndsWithClient;
     ListConfigResources: config_resources::list, Describe, EndsWithClient;
     DescribeTopicPartitions: topic_pages::describe, Describe, EndsWithClient;
+    ShareGroupHeartbeat: share_groups::heartbeat, Groups, EndsWithClient;
+    ShareGroupDescribe: share_groups::describe, Describe, EndsWithClient;
+    ShareFetch: share_fetch::fetch, Fetch, EndsWithClient;
+    ShareAcknowledge: share_fetch::acknowledge, Groups, RunsToCompletion;
+    DescribeShareGroupOffsets: share_groups::describe_offsets, Describe, EndsWithClient;
+    AlterShareGroupOffsets: share_groups::alter_offsets, Alter, RunsToCompletion;
+    DeleteShareGroupOffsets: share_groups::delete_offsets, Alter, RunsToCompletion;
 }
 
 /// Handles ApiVersions.

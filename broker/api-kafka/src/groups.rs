@@ -5,7 +5,7 @@ use super::call::Call;
 use super::errors::OK;
 use super::listener::{ListenerState, text};
 use super::metadata;
-use super::transactions;
+use super::{share_groups, transactions};
 use bytes::Bytes;
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::kafka_protocol::messages::describe_groups_response::{
@@ -137,7 +137,10 @@ pub(crate) async fn join(
         can_skip_assignment: version >= 9,
         fresh_id: rand::random(),
     };
-    let answer = listener.groups.ask(GroupRequest::Join(asked)).await;
+    let answer = match asked.member_id.is_empty() && listener.broker.shares.exists(&group).await {
+        true => Err(GroupError::InconsistentGroupProtocol),
+        false => listener.groups.ask(GroupRequest::Join(asked)).await,
+    };
     let no_protocol = if version >= 7 { None } else { Some(StrBytes::new()) };
     let response = JoinGroupResponse::default().with_generation_id(-1).with_protocol_name(no_protocol);
     match answer {
@@ -336,7 +339,10 @@ pub(crate) async fn list(
             GroupType::Consumer => "consumer",
         }))
     });
-    ListGroupsResponse::default().with_groups(groups.collect())
+    match share_groups::list(listener, call, &asked).await {
+        Ok(shared) => ListGroupsResponse::default().with_groups(groups.chain(shared).collect()),
+        Err(code) => ListGroupsResponse::default().with_error_code(code),
+    }
 }
 
 /// Handles DeleteGroups.
@@ -349,6 +355,12 @@ pub(crate) async fn delete(
     for group in request.groups_names {
         let asked = GroupRequest::DeleteGroup { group: group.to_string() };
         let error = match listener.require_group(call, Operation::Delete, &group) {
+            Ok(()) if listener.broker.shares.exists(&group).await => listener
+                .broker
+                .shares
+                .delete(&group)
+                .await
+                .map_or_else(|failure| share_groups::code(&failure), |()| OK),
             Ok(()) => done(ask_audited(listener, asked).await),
             Err(code) => code,
         };

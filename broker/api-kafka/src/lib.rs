@@ -4,6 +4,7 @@
 //! `dispatch` (the table of APIs and handlers), `call` (a handler's input and output), `listener` (the state that
 //! handlers share), `errors`, `metadata`, `topic_pages`, `produce`, `fetch_sessions`, `fetch`, `offsets`, `deletion`,
 //! `topics`, `reassignments`, `elections`, `configs`, `log_dirs`, `groups`, `consumer_protocol`, `committed_offsets`,
+//! `share_groups`, `share_sessions`, `share_fetch`,
 //! `transactions`, `transaction_admin`, `acls`, `users`, `quotas`. Before any handler runs, a connection passes `sasl`
 //! and a request passes `permissions`.
 //!
@@ -37,6 +38,9 @@ mod quotas;
 mod reassignments;
 mod sasl;
 mod sequence_gaps;
+mod share_fetch;
+mod share_groups;
+mod share_sessions;
 mod topic_pages;
 mod topics;
 mod transaction_admin;
@@ -83,6 +87,7 @@ pub async fn serve(
     stop: CancellationToken,
 ) {
     let (sessions, connections) = (Arc::new(Sessions::default()), Arc::default());
+    let share_sessions = Arc::default();
     let closes = Arc::new(LogLimit::new(limits::KAFKA_CLOSE_LINES_PER_SECOND));
     let transactional = Arc::new(KeyedLogLimit::new(limits::REPEATED_LOG_INTERVAL));
     let bound = listeners
@@ -99,6 +104,7 @@ pub async fn serve(
             broker: Arc::clone(&broker),
             groups: Arc::clone(&groups),
             sessions: Arc::clone(&sessions),
+            share_sessions: Arc::clone(&share_sessions),
             connections: Arc::clone(&connections),
             log_limit: Arc::clone(&closes),
             transactional: Arc::clone(&transactional),

@@ -1,6 +1,7 @@
 //! The state of a Kafka listener that request handlers use.
 
 use super::fetch_sessions::Sessions;
+use super::share_sessions::ShareSessions;
 use raftline_common::log_limit::{KeyedLogLimit, LogLimit};
 use raftline_config::security::ListenerSecurity;
 use raftline_kafka::error::ErrorCode;
@@ -26,6 +27,7 @@ pub(crate) struct ListenerState {
     pub(crate) groups: Arc<GroupCoordinators>,
     /// The cache of fetch sessions.
     pub(crate) sessions: Arc<Sessions>,
+    pub(crate) share_sessions: Arc<ShareSessions>,
     /// The number of connections accepted so far, which provides connection ids.
     pub(crate) connections: Arc<AtomicU64>,
     /// Rate limit for log lines that clients can trigger.

@@ -36,6 +36,13 @@ pub(crate) fn required_by_request(body: &Body) -> Option<(Operation, Resource<'_
         Body::ConsumerGroupHeartbeat(request) => (Read, Resource::group(&request.group_id)),
         Body::OffsetCommit(request) => (Read, Resource::group(&request.group_id)),
         Body::OffsetDelete(request) => (Delete, Resource::group(&request.group_id)),
+        // The handlers of these five also check the topics.
+        Body::ShareGroupHeartbeat(request) => (Read, Resource::group(&request.group_id)),
+        Body::ShareFetch(request) | Body::ShareAcknowledge(request) => {
+            (Read, Resource::group(&request.group_id))
+        }
+        Body::AlterShareGroupOffsets(request) => (Read, Resource::group(&request.group_id)),
+        Body::DeleteShareGroupOffsets(request) => (Delete, Resource::group(&request.group_id)),
         Body::EndTxn(request) => (Write, Resource::transactional_id(&request.transactional_id)),
         // The handlers of these three also check the topics or the group.
         Body::AddPartitionsToTxn(request) => {
@@ -65,6 +72,8 @@ pub(crate) fn required_by_request(body: &Body) -> Option<(Operation, Resource<'_
         | Body::OffsetFetch(_)
         | Body::DescribeGroups(_)
         | Body::ConsumerGroupDescribe(_)
+        | Body::ShareGroupDescribe(_)
+        | Body::DescribeShareGroupOffsets(_)
         | Body::ListGroups(_)
         | Body::DeleteGroups(_) => return None,
         // Every client needs these. DescribeCluster reveals no more than Metadata does.

@@ -48,6 +48,7 @@ mod replica_reads;
 pub mod resharding;
 pub mod restore;
 pub mod shard_dirs;
+pub mod share_batches;
 mod shipping;
 mod shortages;
 mod space_wait;

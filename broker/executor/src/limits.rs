@@ -79,3 +79,9 @@ pub const MACHINE_APPEND_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
 /// The number of bytes that a state machine reads from its log at once.
 pub const MACHINE_READ_BYTES: u64 = 1 << 20;
+
+/// The number of records after which a share group's read omits its remaining batches.
+pub const SHARE_SCAN_RECORDS_MAX: usize = 32_768;
+
+/// The decompressed size after which a share group's read omits its remaining batches.
+pub const SHARE_SCAN_BYTES_MAX: usize = 4 << 20;

@@ -400,6 +400,7 @@ fn inherited(old: &MetadataImage, cluster: (ClusterId, String)) -> MetadataImage
         next_producer: unused_producer_id(old),
         schemas: old.schemas.clone(),
         access: old.access.clone(),
+        group_configs: old.group_configs.clone(),
         applied: new.applied,
         term: new.term,
         topics: new.topics,

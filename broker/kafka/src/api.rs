@@ -60,6 +60,13 @@ pub enum Api {
     ConsumerGroupDescribe,
     ListConfigResources,
     DescribeTopicPartitions,
+    ShareGroupHeartbeat,
+    ShareGroupDescribe,
+    ShareFetch,
+    ShareAcknowledge,
+    DescribeShareGroupOffsets,
+    AlterShareGroupOffsets,
+    DeleteShareGroupOffsets,
 }
 
 /// The key and the version ranges of one API.
@@ -82,7 +89,7 @@ struct Row {
 }
 
 #[rustfmt::skip]
-const TABLE: [Row; 53] = [
+const TABLE: [Row; 60] = [
     row(Api::Produce,                  0,  (0, 3, 13), 13, Some(9)),
     row(Api::Fetch,                    1,  (4, 4, 18), 18, Some(12)),
     row(Api::ListOffsets,              2,  (1, 1, 10), 10, Some(6)),
@@ -136,6 +143,13 @@ const TABLE: [Row; 53] = [
     row(Api::ConsumerGroupDescribe,    69, (0, 0, 1),   1, Some(0)),
     row(Api::ListConfigResources,      74, (0, 0, 1),   1, Some(0)),
     row(Api::DescribeTopicPartitions,  75, (0, 0, 0),   0, Some(0)),
+    row(Api::ShareGroupHeartbeat,       76, (1, 1, 1),   1, Some(0)),
+    row(Api::ShareGroupDescribe,        77, (1, 1, 1),   1, Some(0)),
+    row(Api::ShareFetch,                78, (1, 1, 2),   2, Some(0)),
+    row(Api::ShareAcknowledge,          79, (1, 1, 2),   2, Some(0)),
+    row(Api::DescribeShareGroupOffsets, 90, (0, 0, 1),   1, Some(0)),
+    row(Api::AlterShareGroupOffsets,    91, (0, 0, 0),   0, Some(0)),
+    row(Api::DeleteShareGroupOffsets,   92, (0, 0, 0),   0, Some(0)),
 ];
 
 /// Builds a table row. The tuple holds the lowest advertised, the first served and the last served version.

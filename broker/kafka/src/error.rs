@@ -230,10 +230,18 @@ error_codes! {
     UnsupportedEndpointType = 115, "UNSUPPORTED_ENDPOINT_TYPE", Useless;
     /// The transaction must be aborted, after which the producer may continue.
     TransactionAbortable = 120, "TRANSACTION_ABORTABLE", Useless;
+    /// The consumer does not hold the lock of a record that it acknowledges.
+    InvalidRecordState = 121, "INVALID_RECORD_STATE", Useless;
+    /// The share session has ended.
+    ShareSessionNotFound = 122, "SHARE_SESSION_NOT_FOUND", Allowed;
+    /// The request's number within its share session is wrong.
+    InvalidShareSessionEpoch = 123, "INVALID_SHARE_SESSION_EPOCH", Allowed;
     /// The subscription's regular expression is invalid.
     InvalidRegularExpression = 128, "INVALID_REGULAR_EXPRESSION", Useless;
     /// The client's metadata is stale. It must reconnect to its bootstrap servers.
     RebootstrapRequired = 129, "REBOOTSTRAP_REQUIRED", Useless;
+    /// The broker has too many share sessions.
+    ShareSessionLimitReached = 133, "SHARE_SESSION_LIMIT_REACHED", Allowed;
 }
 
 impl ErrorCode {

@@ -26,26 +26,30 @@ pub struct NodeEndpoint {
 impl Leader {
     /// Encodes the leader as the value of a tagged field.
     pub(crate) fn encode(self) -> FrameWriter {
-        FrameWriter::tag(|output| {
-            output.i32(self.id);
-            output.i32(self.epoch);
-            output.no_tags();
-        })
+        FrameWriter::tag(|output| self.write(output))
+    }
+
+    pub(crate) fn write(self, output: &mut FrameWriter) {
+        output.i32(self.id);
+        output.i32(self.epoch);
+        output.no_tags();
     }
 }
 
 impl NodeEndpoint {
     /// Encodes the endpoints as the value of a tagged field.
     pub(crate) fn encode_all(endpoints: &[Self]) -> FrameWriter {
-        FrameWriter::tag(|output| {
-            output.size(Some(endpoints.len()));
-            for endpoint in endpoints {
-                output.i32(endpoint.id);
-                output.text(&endpoint.host);
-                output.i32(endpoint.port);
-                output.optional_text(endpoint.rack.as_deref());
-                output.no_tags();
-            }
-        })
+        FrameWriter::tag(|output| Self::write_all(endpoints, output))
+    }
+
+    pub(crate) fn write_all(endpoints: &[Self], output: &mut FrameWriter) {
+        output.size(Some(endpoints.len()));
+        for endpoint in endpoints {
+            output.i32(endpoint.id);
+            output.text(&endpoint.host);
+            output.i32(endpoint.port);
+            output.optional_text(endpoint.rack.as_deref());
+            output.no_tags();
+        }
     }
 }

@@ -31,6 +31,7 @@ pub mod precheck;
 pub mod produce;
 pub mod request;
 mod shapes;
+pub mod shares;
 pub mod transactions;
 pub mod unauthorized;
 pub mod wire;

@@ -39,3 +39,7 @@ const _: () = assert!(
     REQUEST_TAGS_MAX * TAG_DECODED_BYTES < DECODED_BYTES_MAX,
     "tagged fields alone must not exceed the memory limit"
 );
+
+/// The most acknowledgement batches, topics and partitions in one ShareFetch or ShareAcknowledge request. A consumer may
+/// acknowledge each record that it holds separately.
+pub const SHARE_ACKNOWLEDGEMENTS_MAX: usize = 250_000;

@@ -1,6 +1,6 @@
 //! Decodes request bodies after the precheck, and encodes responses as frames.
 //!
-//! Produce, Fetch and ApiVersions are hand-written, each in its own module. The other messages use the types of the
+//! Produce, Fetch, ApiVersions and the messages in [`crate::shares`] are hand-written. The other messages use the types of the
 //! `kafka-protocol` crate.
 
 use crate::api::Api;
@@ -11,6 +11,8 @@ use crate::precheck::{Cost, PrecheckError, Shape, precheck};
 use crate::produce::ProduceRequest;
 use crate::request::Request;
 use crate::shapes;
+use crate::shares::ShareRequest;
+use crate::shares::offsets::ShareOffsetsRequest;
 use crate::wire::{FrameWriter, WireError};
 use bytes::Bytes;
 use core::fmt;
@@ -45,6 +47,9 @@ macro_rules! messages {
             Produce(ProduceRequest),
             Fetch(FetchRequest),
             ApiVersions(ApiVersionsRequest),
+            ShareFetch(ShareRequest),
+            ShareAcknowledge(ShareRequest),
+            DescribeShareGroupOffsets(ShareOffsetsRequest),
             $($api(m::$request),)+
         }
 
@@ -59,6 +64,9 @@ macro_rules! messages {
                     Api::Produce => Ok(Self::Produce(ProduceRequest::decode(version, body)?)),
                     Api::Fetch => Ok(Self::Fetch(FetchRequest::decode(version, body)?)),
                     Api::ApiVersions => Ok(Self::ApiVersions(ApiVersionsRequest::decode(version, body)?)),
+                    api @ Api::ShareFetch => Ok(Self::ShareFetch(ShareRequest::decode(api, version, body)?)),
+                    api @ Api::ShareAcknowledge => Ok(Self::ShareAcknowledge(ShareRequest::decode(api, version, body)?)),
+                    Api::DescribeShareGroupOffsets => Ok(Self::DescribeShareGroupOffsets(ShareOffsetsRequest::decode(body)?)),
                     $(Api::$api => decode(Api::$api, &shapes::$shape, version, body).map(Self::$api),)+
                 }
             }
@@ -121,6 +129,13 @@ macro_rules! messages {
                     | Self::UnregisterBroker(_)
                     | Self::ConsumerGroupHeartbeat(_)
                     | Self::ConsumerGroupDescribe(_)
+                    | Self::ShareGroupHeartbeat(_)
+                    | Self::ShareGroupDescribe(_)
+                    | Self::ShareFetch(_)
+                    | Self::ShareAcknowledge(_)
+                    | Self::DescribeShareGroupOffsets(_)
+                    | Self::AlterShareGroupOffsets(_)
+                    | Self::DeleteShareGroupOffsets(_)
                     | Self::DescribeTopicPartitions(_) => return None,
                 };
                 u64::try_from(millis).ok().filter(|millis| *millis > 0).map(Duration::from_millis)
@@ -133,6 +148,7 @@ macro_rules! messages {
         pub const fn shape(api: Api) -> Option<&'static Shape> {
             match api {
                 Api::Produce | Api::Fetch | Api::ApiVersions => None,
+                Api::ShareFetch | Api::ShareAcknowledge | Api::DescribeShareGroupOffsets => None,
                 $(Api::$api => Some(&shapes::$shape),)+
             }
         }
@@ -207,6 +223,11 @@ messages! {
     ListConfigResources: ListConfigResourcesRequest, ListConfigResourcesResponse, LIST_CONFIG_RESOURCES;
     DescribeTopicPartitions:
         DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, DESCRIBE_TOPIC_PARTITIONS;
+    ShareGroupHeartbeat: ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse, SHARE_GROUP_HEARTBEAT;
+    ShareGroupDescribe: ShareGroupDescribeRequest, ShareGroupDescribeResponse, SHARE_GROUP_DESCRIBE;
+    AlterShareGroupOffsets: AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, ALTER_SHARE_GROUP_OFFSETS;
+    DeleteShareGroupOffsets:
+        DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse, DELETE_SHARE_GROUP_OFFSETS;
 }
 
 /// The response message of one API.

@@ -75,6 +75,10 @@ codes! {
     UnregisterBrokerResponse: [];
     ConsumerGroupHeartbeatResponse: [];
     ConsumerGroupDescribeResponse: [groups];
+    ShareGroupHeartbeatResponse: [];
+    ShareGroupDescribeResponse: [groups];
+    AlterShareGroupOffsetsResponse: [] [responses partitions];
+    DeleteShareGroupOffsetsResponse: [] [responses];
     DescribeTopicPartitionsResponse: [topics] [topics partitions];
 }
 

@@ -2,8 +2,12 @@
 //! key. The names come from Kafka's message schemas. `tests/shapes.rs` checks byte by byte that the layouts match the
 //! crate's decoders.
 
+mod shares;
 mod transactions;
 
+pub(crate) use shares::{
+    ALTER_SHARE_GROUP_OFFSETS, DELETE_SHARE_GROUP_OFFSETS, SHARE_GROUP_DESCRIBE, SHARE_GROUP_HEARTBEAT,
+};
 pub(crate) use transactions::{
     ADD_OFFSETS_TO_TXN, ADD_PARTITIONS_TO_TXN, DESCRIBE_PRODUCERS, DESCRIBE_TRANSACTIONS, END_TXN,
     LIST_TRANSACTIONS, TXN_OFFSET_COMMIT, WRITE_TXN_MARKERS,

@@ -1,12 +1,14 @@
 //! Responses to unauthorised requests. Each one reports the authorisation error that clients expect for the API, on
 //! every resource that the request names.
 
-use crate::api::ServedApis;
+use crate::api::{Api, ServedApis};
 use crate::api_versions::Features;
 use crate::error::ErrorCode;
 use crate::fetch::{FetchPartitionResponse, FetchRequest, FetchResponse, FetchTopicResponse};
 use crate::messages::{Body, EncodeError, Response, encode};
 use crate::produce::{Acks, ProducePartitionResponse, ProduceRequest, ProduceResponse, ProduceTopicResponse};
+use crate::shares::offsets::{self, GroupOffsets};
+use crate::shares::{ShareError, ShareResponse};
 use crate::transactions;
 use bytes::Bytes;
 use kafka_protocol::messages as m;
@@ -14,6 +16,7 @@ use kafka_protocol::protocol::StrBytes;
 
 const TOPIC: i16 = ErrorCode::TopicAuthorizationFailed.code();
 const GROUP: i16 = ErrorCode::GroupAuthorizationFailed.code();
+const SHARE_GROUP: ShareError = ShareError { code: GROUP, message: None };
 const TRANSACTION: i16 = ErrorCode::TransactionalIdAuthorizationFailed.code();
 const CLUSTER: i16 = ErrorCode::ClusterAuthorizationFailed.code();
 
@@ -66,6 +69,35 @@ pub fn deny(
             call.encode(&m::ConsumerGroupHeartbeatResponse::default().with_error_code(GROUP))?
         }
         Body::ConsumerGroupDescribe(body) => call.encode(&consumer_group_describe(body))?,
+        Body::ShareGroupHeartbeat(_) => {
+            call.encode(&m::ShareGroupHeartbeatResponse::default().with_error_code(GROUP))?
+        }
+        Body::ShareGroupDescribe(body) => {
+            let denied = m::share_group_describe_response::DescribedGroup::default().with_error_code(GROUP);
+            let groups = body.group_ids.into_iter().map(|group| denied.clone().with_group_id(group));
+            call.encode(&m::ShareGroupDescribeResponse::default().with_groups(groups.collect()))?
+        }
+        Body::ShareFetch(_) => {
+            return Ok(ShareResponse::of_error(SHARE_GROUP).encode(Api::ShareFetch, version, correlation_id));
+        }
+        Body::ShareAcknowledge(_) => {
+            return Ok(ShareResponse::of_error(SHARE_GROUP).encode(
+                Api::ShareAcknowledge,
+                version,
+                correlation_id,
+            ));
+        }
+        Body::DescribeShareGroupOffsets(body) => {
+            let denied = |group_id| GroupOffsets { group_id, topics: Vec::new(), error: SHARE_GROUP };
+            let groups: Vec<_> = body.groups.into_iter().map(|group| denied(group.group_id)).collect();
+            offsets::encode(version, correlation_id, 0, &groups)
+        }
+        Body::AlterShareGroupOffsets(_) => {
+            call.encode(&m::AlterShareGroupOffsetsResponse::default().with_error_code(GROUP))?
+        }
+        Body::DeleteShareGroupOffsets(_) => {
+            call.encode(&m::DeleteShareGroupOffsetsResponse::default().with_error_code(GROUP))?
+        }
         Body::InitProducerId(_) => call.encode(&init_producer_id())?,
         Body::AddPartitionsToTxn(body) => {
             call.encode(&transactions::added_partitions(&body, |_, _| TRANSACTION))?

@@ -164,7 +164,12 @@ impl<'a> Input<'a> {
 
     /// Reads an array's length, and checks it against the element limit and the remaining bytes.
     pub(crate) fn count(&mut self, element_bytes_min: usize) -> Result<usize, WireError> {
-        let count = long_size(&mut self.reader, self.encoding)?.ok_or(WireError::Size { found: -1 })?;
+        self.optional_count(element_bytes_min)?.ok_or(WireError::Size { found: -1 })
+    }
+
+    /// Reads the length of a nullable array, like [`Input::count`].
+    pub(crate) fn optional_count(&mut self, element_bytes_min: usize) -> Result<Option<usize>, WireError> {
+        let Some(count) = long_size(&mut self.reader, self.encoding)? else { return Ok(None) };
         check_count(count, element_bytes_min, self.reader.remaining())?;
         match self.elements_left.checked_sub(count) {
             Some(left) => self.elements_left = left,
@@ -173,7 +178,7 @@ impl<'a> Input<'a> {
                 return Err(WireError::TooMany { found: found as u64, max: self.elements_max as u64 });
             }
         }
-        Ok(count)
+        Ok(Some(count))
     }
 
     /// Skips the tagged fields at the end of a structure, if the encoding has them.

@@ -4,7 +4,7 @@
 //! reads no clock and starts no thread.
 //!
 //! Suggested reading order: [`machine`] (the traits), [`runtime`] (which drives a state machine over its log),
-//! [`limits`], and the implementations: [`transactions`], [`tables`], [`redis`] and [`consumer_groups`].
+//! [`limits`], and the implementations: [`transactions`], [`tables`], [`redis`], [`shares`] and [`consumer_groups`].
 #![no_std]
 #![forbid(unsafe_code)]
 #![deny(clippy::wildcard_enum_match_arm)]
@@ -17,5 +17,6 @@ pub mod limits;
 pub mod machine;
 pub mod redis;
 pub mod runtime;
+pub mod shares;
 pub mod tables;
 pub mod transactions;

@@ -53,6 +53,10 @@ pub(crate) fn encode_command(cluster_name: String, command: ControllerCommand) -
             let (set, reset) = set_and_reset(configs);
             Command::AlterBroker(pb::AlterBroker { node: node.0, set, reset })
         }
+        ControllerCommand::AlterGroup { group: name, configs } => {
+            let (set, reset) = set_and_reset(configs);
+            Command::AlterGroup(pb::AlterTopic { name, set, reset })
+        }
         ControllerCommand::SnapshotMetadata => Command::SnapshotMetadata(pb::SnapshotMetadata {}),
         ControllerCommand::ChangeAccess(changes) => {
             let records: Vec<_> = changes.into_iter().map(MetadataRecord::Access).collect();
@@ -172,6 +176,9 @@ pub(crate) fn decode_command(asked: pb::CoordinateRequest) -> Option<ControllerC
         Command::DeleteTopic(topic) => {
             let id = if topic.id.is_empty() { None } else { Some(topic_id(&topic.id)?) };
             ControllerCommand::DeleteTopic { name: topic.name, id }
+        }
+        Command::AlterGroup(pb::AlterTopic { name, set, reset }) => {
+            ControllerCommand::AlterGroup { group: name, configs: changes(set, reset) }
         }
         Command::AlterTopic(topic) => {
             ControllerCommand::AlterTopic { name: topic.name, configs: changes(topic.set, topic.reset) }
@@ -382,6 +389,7 @@ mod tests {
                 assignment_epoch: 3,
                 fate: ReplicaFate::Gone,
             }),
+            ControllerCommand::AlterGroup { group: name(), configs: [(name(), None)].into() },
             ControllerCommand::AlterBroker { node: NodeId(4), configs: [(name(), None)].into() },
             ControllerCommand::SetVoterCount { wanted: 5 },
             ControllerCommand::SnapshotMetadata,

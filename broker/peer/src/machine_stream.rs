@@ -27,6 +27,7 @@ pub struct MachineStream(Arc<SharedStream>);
 pub enum CallKind {
     Table,
     Redis,
+    Share,
     /// See [`crate::transaction_calls`].
     Transaction,
 }
@@ -73,7 +74,8 @@ impl MachineStream {
     pub async fn ask(&self, group: GroupId, (kind, request): (CallKind, Bytes)) -> Result<Bytes, Unanswered> {
         let (sender, reply) = oneshot::channel();
         let (is_transactional, is_redis) = (kind == CallKind::Transaction, kind == CallKind::Redis);
-        let call = Call { id: 0, group: group.0, request, is_transactional, is_redis };
+        let is_share = kind == CallKind::Share;
+        let call = Call { id: 0, group: group.0, request, is_transactional, is_redis, is_share };
         self.0.queue.try_send((call, sender)).or(Err(Unanswered::NotDelivered))?;
         reply.await.or(Err(Unanswered::OutcomeUnknown))?.ok_or(Unanswered::NotDelivered)
     }

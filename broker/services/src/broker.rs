@@ -27,6 +27,7 @@ use super::partitions::Partitions;
 use super::recovery_checks::RecoveryCheck;
 use super::replicas::ReplicaQueries;
 use super::schemas::SchemaRegistry;
+use super::shares::ShareGroups;
 use super::tables::{TableOptions, Tables};
 use super::transactions::TransactionCoordinators;
 use super::{partition_reports, remote_metadata};
@@ -64,6 +65,7 @@ pub struct Broker {
     pub recovery: Arc<RecoveryCheck>,
     pub replicas: Arc<ReplicaQueries>,
     pub schemas: Arc<SchemaRegistry>,
+    pub shares: Arc<ShareGroups>,
     pub slots: ListenerSlots,
     pub tables: Arc<Tables>,
     pub transactions: Arc<TransactionCoordinators>,
@@ -123,6 +125,9 @@ impl Broker {
         let transactions =
             TransactionCoordinators::new(&node, options.transactions, (&threads, &router), &cluster, &groups);
         let transactions = Arc::new(transactions);
+        let group_router = || GroupRouter::new(&node, &forwarder, &router, &cluster, &groups);
+        let shares =
+            Arc::new(ShareGroups::new(&node, (&threads, &router), &cluster, &partitions, group_router()));
         let replicas = Arc::new(ReplicaQueries::new(&node, &forwarder));
         let liveness = Arc::new(BrokerLiveness::new(&node, options.broker_session));
         let health = Arc::new(Health::new(
@@ -155,6 +160,7 @@ impl Broker {
             partitions: Arc::clone(&partitions),
             replicas: Arc::clone(&replicas),
             security: Arc::clone(&security),
+            shares: Arc::clone(&shares),
             slots: slots.clone(),
             tables: Arc::clone(&tables),
             transactions: Arc::clone(&transactions),
@@ -164,7 +170,7 @@ impl Broker {
             batches: BatchValidator::new(&node, &admission, &schemas),
             clock_trust: ClockTrust::new(&node),
             disk_loss: DiskLossCheck::new(&node, &forwarder, &cluster, &replicas),
-            group_router: GroupRouter::new(&node, &forwarder, &router, &cluster, &groups),
+            group_router: group_router(),
             inspection: Arc::new(inspection),
             leadership: LeaderTransfers::new(&node, &forwarder),
             metrics: Metrics::new(&node, sources, options.metrics_series_max),
@@ -178,6 +184,7 @@ impl Broker {
             recovery,
             replicas,
             schemas,
+            shares,
             slots,
             tables,
             transactions,
@@ -197,6 +204,7 @@ impl Broker {
     /// Starts the background tasks of the services.
     pub fn spawn_tasks(&self, tasks: &mut JoinSet<()>) {
         tasks.spawn(self.groups.follow_metadata(self.stop.clone()));
+        self.shares.spawn_tasks(tasks);
         self.tables.spawn_tasks(tasks);
         tasks.spawn(self.transactions.follow_metadata(self.stop.clone()));
         tasks.spawn(Arc::clone(&self.audit_writer).run());

@@ -48,6 +48,7 @@ mod remote_metadata;
 pub mod replicas;
 pub mod request;
 pub mod schemas;
+pub mod shares;
 pub mod tables;
 #[doc(hidden)]
 pub mod testing;

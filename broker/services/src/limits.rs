@@ -262,3 +262,51 @@ pub const BROWSED_BYTES: u64 = 256 << 10;
 /// How long a request waits for its transaction coordinator, including an election and the previous transaction's
 /// markers.
 pub const TRANSACTION_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long a request to a share coordinator, or to another partition's leader, is retried.
+pub const SHARE_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long a share group's fetch or acknowledgement waits for its commit. It outlasts an election.
+pub const SHARE_COMMIT_WAIT: Duration = Duration::from_secs(10);
+
+/// How long a heartbeat waits for the start offsets of newly assigned partitions.
+pub const SHARE_PREPARE_WAIT: Duration = Duration::from_secs(3);
+
+/// How long a request waits for information about share groups that it can do without.
+pub const SHARE_LOOKUP_WAIT: Duration = Duration::from_secs(1);
+
+/// How long a scrape waits for the list of share groups, and then for their state.
+pub const SHARE_METRICS_WAIT: Duration = Duration::from_millis(1500);
+
+/// The longest heartbeat interval of a member that has subscribed to a topic that does not exist yet.
+pub const SHARE_TOPIC_POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The most partitions or share groups that one request asks about at the same time.
+pub const SHARE_CALLS_AT_ONCE: usize = 64;
+
+/// The most pairs of share group and partition that one broker serves.
+pub const SHARE_QUEUES_MAX: usize = 20_000;
+
+/// The size of one read of a queue. The queue keeps the results of up to four reads in memory.
+pub const SHARE_READ_BYTES: usize = 512 << 10;
+
+/// The total size of one read of each queue. With many queues, this limits reads more than [`SHARE_READ_BYTES`].
+pub const SHARE_CACHE_BYTES: usize = 32 << 20;
+
+/// How long a queue's read waits for new records.
+pub const SHARE_READ_WAIT: Duration = Duration::from_secs(10);
+
+/// The pause before a queue repeats a failed read or write.
+pub const SHARE_RETRY_PAUSE: Duration = Duration::from_millis(50);
+
+/// The pause before a queue tries again to write dead letters.
+pub const DEAD_LETTER_PAUSE: Duration = Duration::from_secs(1);
+
+/// The time without consumers after which a queue stops.
+pub const SHARE_IDLE_TIME: Duration = Duration::from_secs(60);
+
+/// The shortest interval between two checks of all queues against the metadata.
+pub const SHARE_SUPERVISION_PAUSE: Duration = Duration::from_millis(10);
+
+/// The shortest interval between two warnings about one share group.
+pub const SHARE_WARNING_INTERVAL: Duration = Duration::from_secs(60);

@@ -5,7 +5,8 @@
 
 mod collector;
 pub mod exposition;
-mod groups;
+pub(crate) mod groups;
+mod shares;
 pub(crate) mod table;
 mod tables;
 mod topics;
@@ -23,6 +24,7 @@ use super::local_node::LocalNode;
 use super::partitions::Partitions;
 use super::replicas::ReplicaQueries;
 use super::request::Work;
+use super::shares::ShareGroups;
 use super::tables::Tables;
 use super::transactions::TransactionCoordinators;
 use raftline_common::clock::Clock;
@@ -63,6 +65,7 @@ pub(crate) struct MetricSources {
     pub(crate) replicas: Arc<ReplicaQueries>,
     pub(crate) security: Arc<Security>,
     pub(crate) slots: ListenerSlots,
+    pub(crate) shares: Arc<ShareGroups>,
     pub(crate) tables: Arc<Tables>,
     pub(crate) transactions: Arc<TransactionCoordinators>,
 }

@@ -11,6 +11,7 @@ pub mod broker_configs;
 pub mod brokers;
 mod commands;
 pub mod feature_levels;
+pub mod group_configs;
 pub mod internal_topics;
 pub mod leader_balance;
 pub mod placement;

@@ -32,6 +32,8 @@ pub struct MetadataImage {
     pub brokers: Arc<BTreeMap<NodeId, BrokerRecord>>,
     /// The runtime configs of each broker that has any.
     pub broker_configs: Arc<BTreeMap<NodeId, BTreeMap<String, String>>>,
+    /// The configs of each share group that has any.
+    pub group_configs: Arc<BTreeMap<String, BTreeMap<String, String>>>,
     /// The node id and data directory id of each removed broker.
     pub removed: Arc<BTreeSet<(NodeId, Incarnation)>>,
     /// The brokers that should be the metadata group's voters. `None` means the founding brokers.

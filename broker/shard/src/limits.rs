@@ -71,7 +71,7 @@ pub const PREFERRED_CHECKS_PER_WAIT: u32 = 10;
 
 /// The highest feature level that this version supports. docs/upgrades.md lists the data formats that each level
 /// adds. A format is not written to disk or sent to a peer before the cluster reaches its level.
-pub const FEATURE_LEVEL_MAX: u32 = 14;
+pub const FEATURE_LEVEL_MAX: u32 = 15;
 
 /// The feature level that adds snapshots to the metadata log, and trims the log below them.
 pub const SNAPSHOT_LEVEL: u32 = 3;
@@ -116,6 +116,21 @@ pub const LAZY_WRITES_LEVEL: u32 = 13;
 
 /// The feature level that adds Redis tables and their regions.
 pub const REDIS_LEVEL: u32 = 14;
+
+/// The feature level that adds share groups: `__share_group_state`, group configs and dead-letter topics.
+pub const SHARES_LEVEL: u32 = 15;
+
+/// The number of partitions of `__share_group_state`, and therefore the number of share coordinators.
+pub const SHARE_PARTITIONS: u32 = 8;
+
+/// The longest id of a share group, in bytes.
+pub const SHARE_GROUP_ID_BYTES_MAX: usize = 255;
+
+/// The most groups that have configs.
+pub const CONFIGURED_GROUPS_MAX: usize = 10_000;
+
+/// The highest limit on a share group's unfinished records in one partition. Their state must fit into one batch.
+pub const UNFINISHED_RECORDS_MAX: i64 = 200_000;
 
 /// The most regions of one table. Their first slots must fit into one config value.
 pub const REGIONS_MAX: u16 = 128;

@@ -14,7 +14,7 @@ pub mod regions;
 pub mod table;
 pub mod tables;
 
-use crate::limits::SCHEMAS_LEVEL;
+use crate::limits::{SCHEMAS_LEVEL, SHARES_LEVEL};
 use crate::types::{ConfigFault, ControllerError, Durability, LogConfig};
 use crate::upgrade_hint::upgrade_hint;
 use alloc::borrow::ToOwned;
@@ -161,7 +161,8 @@ impl ConfigKey {
         millionths.min(RATIO_ONE)
     }
 
-    fn parsed<T: core::str::FromStr>(&self, configs: &BTreeMap<String, String>) -> Option<T> {
+    /// Returns the configured or the default value, if it parses as `T`.
+    pub(crate) fn parsed<T: core::str::FromStr>(&self, configs: &BTreeMap<String, String>) -> Option<T> {
         let set = configs.get(self.name).filter(|text| self.check(text).is_ok());
         let default = match self.default {
             ConfigDefault::Value(value) => Some(value),
@@ -214,10 +215,15 @@ pub fn check_config_level(name: &str, value: &str, feature_level: u32) -> Result
         CONFLUENT_VALUE_SCHEMA_VALIDATION,
         CONFLUENT_VALUE_SUBJECT_NAME_STRATEGY,
     ];
-    if feature_level >= SCHEMAS_LEVEL || !of_schemas.iter().any(|key| key.name == name) {
+    let needed = match name {
+        _ if name == table::DEAD_LETTERS_ENABLE.name => SHARES_LEVEL,
+        _ if of_schemas.iter().any(|key| key.name == name) => SCHEMAS_LEVEL,
+        _ => 0,
+    };
+    if feature_level >= needed {
         return Ok(());
     }
-    let why = upgrade_hint(SCHEMAS_LEVEL, feature_level);
+    let why = upgrade_hint(needed, feature_level);
     Err(invalid(name, value, ConfigFault::Value(why)))
 }
 

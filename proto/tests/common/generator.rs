@@ -23,7 +23,7 @@ pub fn generate(into: &Path) -> Result<(), Box<dyn Error>> {
         .server_mod_attribute(".", only_with_grpc)
         .out_dir(into)
         .compile_fds(protox::compile(
-            ["redis.proto", "table.proto", "v3lockpb.proto", "v3electionpb.proto"],
+            ["redis.proto", "shares.proto", "table.proto", "v3lockpb.proto", "v3electionpb.proto"],
             [&sources],
         )?)?;
     Ok(())

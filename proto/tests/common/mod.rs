@@ -227,6 +227,8 @@ pub fn metadata() -> impl Strategy<Value = Vec<MetadataRecord>> {
         }),
         (any::<u32>(), configs())
             .prop_map(|(node, configs)| MetadataRecord::BrokerConfigured { node: NodeId(node), configs }),
+        ("[a-z]{1,20}", configs())
+            .prop_map(|(group, configs)| MetadataRecord::GroupConfigured { group, configs }),
         access_record().prop_map(MetadataRecord::Access),
         any::<(u32, u64)>().prop_map(|(node, incarnation)| MetadataRecord::BrokerRemoved {
             node: NodeId(node),

@@ -110,12 +110,11 @@ impl FetchResponse {
             output: FrameWriter::frame(Api::Fetch.encoding(version), BYTES_HINT),
             version,
             records: Vec::new(),
-            records_bytes: 0,
         };
         encoder.output.i32(correlation_id);
         encoder.output.no_tags();
         encoder.answer(self);
-        encoder.finish()
+        encoder.output.finish_with_records(encoder.records)
     }
 }
 
@@ -124,7 +123,6 @@ struct Encoder {
     version: i16,
     /// Each partition's records, with the position in `output` at which they are inserted.
     records: Vec<(usize, Vec<Bytes>)>,
-    records_bytes: usize,
 }
 
 impl Encoder {
@@ -172,7 +170,6 @@ impl Encoder {
         }
         let records_bytes = partition.records.iter().map(Bytes::len).sum();
         output.size(Some(records_bytes));
-        self.records_bytes += records_bytes;
         self.records.push((output.len(), partition.records));
         if self.version >= DIVERGENCE_FROM {
             output.tags(&[
@@ -180,20 +177,6 @@ impl Encoder {
                 partition.current_leader.map(|leader| (CURRENT_LEADER_TAG, leader.encode())),
             ]);
         }
-    }
-
-    fn finish(self) -> Vec<Bytes> {
-        let mut rest = self.output.finish(self.records_bytes);
-        let mut pieces = Vec::with_capacity(2 * self.records.len() + 1);
-        let mut written = 0;
-        for (before, records) in self.records.into_iter().filter(|(_, records)| !records.is_empty()) {
-            pieces.push(rest.split_to(before - written));
-            written = before;
-            pieces.extend(records);
-        }
-        pieces.push(rest);
-        pieces.retain(|piece| !piece.is_empty());
-        pieces
     }
 }
 

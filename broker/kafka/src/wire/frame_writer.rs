@@ -134,6 +134,21 @@ impl FrameWriter {
         self.bytes.freeze()
     }
 
+    /// Returns the frame as non-empty buffers, with each list of record batches inserted at its position.
+    pub(crate) fn finish_with_records(self, records: Vec<(usize, Vec<Bytes>)>) -> Vec<Bytes> {
+        let mut rest = self.finish(records.iter().flat_map(|(_, batches)| batches).map(Bytes::len).sum());
+        let mut pieces = Vec::with_capacity(2 * records.len() + 1);
+        let mut written = 0;
+        for (position, batches) in records.into_iter().filter(|(_, batches)| !batches.is_empty()) {
+            pieces.push(rest.split_to(position - written));
+            written = position;
+            pieces.extend(batches);
+        }
+        pieces.push(rest);
+        pieces.retain(|piece| !piece.is_empty());
+        pieces
+    }
+
     fn compact_size(&mut self, size: Option<usize>) {
         let raw = size.map_or(0, |size| u32::try_from(size).expect("a response's size fits in 31 bits") + 1);
         self.varint(raw);

@@ -7,6 +7,7 @@ use raftline_machines::consumer_groups::types::GroupRequest;
 use raftline_proto::access::{AccessRecord, Acl, QuotaRate};
 use raftline_proto::ids::NodeId;
 use raftline_shard::controller::broker_configs::BROKER_CONFIG_KEYS;
+use raftline_shard::controller::group_configs::GROUP_CONFIG_KEYS;
 use raftline_shard::topic_configs::ConfigKey;
 use raftline_shard::types::{ControllerCommand, SchemaChange};
 use serde::Serialize;
@@ -30,6 +31,9 @@ pub(crate) fn of_command(command: &ControllerCommand) -> Vec<AuditedChange> {
         Command::DeleteTopic { name, .. } => one("delete-topic", topic(name), json!({})),
         Command::AlterTopic { name, configs } => one("alter-configs", topic(name), redacted(configs)),
         Command::AlterBroker { node, configs } => one("alter-configs", broker(node), redacted(configs)),
+        Command::AlterGroup { group, configs } => {
+            one("alter-configs", format!("group:{group}"), redacted(configs))
+        }
         Command::AddPartitions { name, total, .. } => {
             one("add-partitions", topic(name), json!({ "total": total }))
         }
@@ -131,8 +135,10 @@ fn of_access(change: &AccessRecord) -> Vec<AuditedChange> {
 /// Hides the values of unknown configs in an audit event. No Raftline config is a secret, but a client may send one of
 /// Kafka's password configs.
 fn redacted(configs: &BTreeMap<String, impl Serialize>) -> Value {
-    let is_ours =
-        |name: &str| ConfigKey::find(name).is_some() || BROKER_CONFIG_KEYS.iter().any(|key| key.name == name);
+    let is_ours = |name: &str| {
+        ConfigKey::find(name).is_some()
+            || BROKER_CONFIG_KEYS.iter().chain(&GROUP_CONFIG_KEYS).any(|key| key.name == name)
+    };
     configs
         .iter()
         .map(|(name, value)| (name, if is_ours(name) { json!(value) } else { json!("(hidden)") }))

@@ -1,10 +1,11 @@
-//! Changes the configs of a topic or a broker.
+//! Changes the configs of a topic, a broker or a share group.
 
 use super::{Cluster, TopicError};
 use raftline_engine::threads::controller::{Reason, Refused};
 use raftline_proto::ids::NodeId;
 use raftline_shard::controller::broker_configs::{BROKER_CONFIG_KEYS, CORDONED_LOG_DIRS};
-use raftline_shard::limits::MOVES_LEVEL;
+use raftline_shard::controller::group_configs::GROUP_CONFIG_KEYS;
+use raftline_shard::limits::{MOVES_LEVEL, SHARES_LEVEL};
 use raftline_shard::topic_configs::{ConfigKey, ListChange, changed_list, effective};
 use raftline_shard::types::ControllerCommand;
 use std::collections::BTreeMap;
@@ -20,11 +21,12 @@ pub enum ConfigChange {
     List(ListChange, String),
 }
 
-/// The topic or broker to which configs belong.
+/// The topic, broker or share group to which configs belong.
 #[derive(Clone, Copy, Debug)]
 pub enum ConfigOwner<'a> {
     Topic(&'a str),
     Broker(NodeId),
+    Group(&'a str),
 }
 
 impl Cluster {
@@ -81,6 +83,7 @@ impl Cluster {
     ) -> Result<(), TopicError> {
         let change = match owner {
             ConfigOwner::Topic(name) => ControllerCommand::AlterTopic { name: name.to_owned(), configs },
+            ConfigOwner::Group(group) => ControllerCommand::AlterGroup { group: group.to_owned(), configs },
             ConfigOwner::Broker(node) => {
                 if let Some(Some(directories)) = configs.get(CORDONED_LOG_DIRS.name) {
                     self.check_cordoned(node, directories)?;
@@ -89,8 +92,12 @@ impl Cluster {
             }
         };
         // An older controller does not know this command, so the local validation produces the error.
-        let is_too_new =
-            matches!(owner, ConfigOwner::Broker(_)) && self.view.image().feature_level < MOVES_LEVEL;
+        let level = self.view.image().feature_level;
+        let is_too_new = match owner {
+            ConfigOwner::Topic(_) => false,
+            ConfigOwner::Broker(_) => level < MOVES_LEVEL,
+            ConfigOwner::Group(_) => level < SHARES_LEVEL,
+        };
         let done = match validate_only || is_too_new {
             true => self.validate(&change),
             false => self.execute(change, None).await.map(drop),
@@ -102,6 +109,7 @@ impl Cluster {
     pub fn configs_set(&self, owner: ConfigOwner<'_>) -> BTreeMap<String, String> {
         let configs = match owner {
             ConfigOwner::Topic(name) => self.topic(name).map(|topic| topic.configs.clone()),
+            ConfigOwner::Group(group) => self.view.image().group_configs.get(group).cloned(),
             ConfigOwner::Broker(node) => self.view.image().broker_configs.get(&node).cloned(),
         };
         configs.unwrap_or_default()
@@ -132,6 +140,7 @@ impl Cluster {
     ) -> Result<String, TopicError> {
         let (key, replicas) = match owner {
             ConfigOwner::Topic(topic) => (ConfigKey::find(name), self.find(topic)?.replication()),
+            ConfigOwner::Group(_) => (GROUP_CONFIG_KEYS.iter().find(|key| key.name == name), 1),
             ConfigOwner::Broker(_) => (BROKER_CONFIG_KEYS.iter().find(|key| key.name == name), 1),
         };
         let Some(key) = key else {

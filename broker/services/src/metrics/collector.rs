@@ -72,6 +72,7 @@ impl Metrics {
         self.gather_groups(&mut found).await;
         self.gather_tables(&mut found).await;
         self.gather_transactions(&mut found).await;
+        Box::pin(self.gather_shares(&mut found)).await;
         METRICS.iter().map(|key| (key, found.0.remove(key.name).unwrap_or_default())).collect()
     }
 

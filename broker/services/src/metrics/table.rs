@@ -31,7 +31,7 @@ const fn key(
 }
 
 /// All metrics, in output order.
-pub(crate) const METRICS: [MetricKey; 102] = [
+pub(crate) const METRICS: [MetricKey; 110] = [
     key("raftline_build_info", Gauge, &["version"], "Always 1. The label holds the broker's version."),
     key(
         "raftline_brokers",
@@ -505,6 +505,40 @@ pub(crate) const METRICS: [MetricKey; 102] = [
         Gauge,
         &["table"],
         "Watches that wait for a change at this broker's replica of the table.",
+    ),
+    key("raftline_share_groups", Gauge, &[], "Share groups that this broker coordinates."),
+    key(
+        "raftline_share_group_members",
+        Gauge,
+        &["group"],
+        "Members of a share group. Its coordinator reports this and the next five metrics.",
+    ),
+    key("raftline_share_group_backlog_records", Gauge, &["group"], "Records that are unread or unfinished."),
+    key("raftline_share_group_in_flight_records", Gauge, &["group"], "Records that consumers have locked."),
+    key(
+        "raftline_share_group_delayed_records",
+        Gauge,
+        &["group"],
+        "Records that were read but are not due yet.",
+    ),
+    key(
+        "raftline_share_group_pending_dead_letters",
+        Gauge,
+        &["group"],
+        "Dead letters that are not written yet.",
+    ),
+    key(
+        "raftline_share_group_oldest_record_age_seconds",
+        Gauge,
+        &["group"],
+        "Age of the oldest record in the backlog.",
+    ),
+    key(
+        "raftline_share_records",
+        Counter,
+        &["event"],
+        "Records of share groups by event: acquired, accepted, released, rejected, lock_expired, dead_lettered, or \
+         skipped (given up without a dead letter).",
     ),
     key(
         "raftline_transactions",

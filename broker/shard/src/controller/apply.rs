@@ -59,6 +59,12 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), &
         MetadataRecord::BrokerConfigured { node, configs } => {
             Arc::make_mut(&mut image.broker_configs).insert(*node, configs.clone());
         }
+        MetadataRecord::GroupConfigured { group, configs } if configs.is_empty() => {
+            Arc::make_mut(&mut image.group_configs).remove(group);
+        }
+        MetadataRecord::GroupConfigured { group, configs } => {
+            Arc::make_mut(&mut image.group_configs).insert(group.clone(), configs.clone());
+        }
         MetadataRecord::CoordinatorVoters { voters, wanted } => {
             image.metadata_voters = Some(MetadataVoters { voters: voters.clone(), wanted: *wanted });
         }

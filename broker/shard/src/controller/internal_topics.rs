@@ -2,7 +2,7 @@
 //! (docs/decisions/0006). Clients may only read them, because a state machine would trust a client's record as its own,
 //! or fail to parse it. Their partition counts are fixed, because the count determines which partition stores each key.
 
-use crate::limits::{GROUP_PARTITIONS, TRANSACTION_PARTITIONS};
+use crate::limits::{GROUP_PARTITIONS, SHARE_PARTITIONS, TRANSACTION_PARTITIONS};
 use crate::topic_configs::table::{CLEANUP_POLICY, MAX_MESSAGE_BYTES};
 use crate::topic_configs::tables::is_table;
 use crate::types::{ConfigFault, ControllerError};
@@ -53,6 +53,18 @@ pub const TRANSACTIONS: InternalTopic = InternalTopic {
     creation_error: "the brokers create it automatically when a client first uses a transactional id",
 };
 
+/// The compacted topic that stores the members and the progress of share groups. Its segments are small, because a
+/// coordinator that starts has to read everything that was written since the last compaction.
+pub const SHARES: InternalTopic = InternalTopic {
+    name: "__share_group_state",
+    partitions: SHARE_PARTITIONS,
+    cleanup_policy: "compact",
+    suggested: &[("segment.bytes", "16777216")],
+    contents: "the state of share groups",
+    deletion_error: "it stores the state of all share groups and cannot be deleted. Delete share groups instead",
+    creation_error: "the brokers create it automatically when a client first uses a share group",
+};
+
 /// The audit log of changes and denied requests. Records are kept for 90 days by default.
 pub const AUDIT: InternalTopic = InternalTopic {
     name: "__audit",
@@ -66,7 +78,7 @@ pub const AUDIT: InternalTopic = InternalTopic {
 };
 
 /// The list of all internal topics.
-pub const INTERNAL_TOPICS: [&InternalTopic; 3] = [&GROUPS, &TRANSACTIONS, &AUDIT];
+pub const INTERNAL_TOPICS: [&InternalTopic; 4] = [&GROUPS, &TRANSACTIONS, &SHARES, &AUDIT];
 
 impl InternalTopic {
     /// Looks up an internal topic by name.
@@ -148,10 +160,11 @@ pub fn check_altered(name: &str, configs: &BTreeMap<String, String>) -> Result<(
 /// Checks that a topic may be deleted.
 ///
 /// # Errors
-/// Fails if the topic is internal, unless it is an ordinary topic that blocks the name of [`TRANSACTIONS`].
+/// Fails if the topic is internal, unless it is an ordinary topic that blocks the name of [`TRANSACTIONS`]
+/// or [`SHARES`].
 pub fn check_deleted(name: &str, configs: &BTreeMap<String, String>) -> Result<(), ControllerError> {
-    let internal =
-        InternalTopic::named(name).filter(|it| it.name != TRANSACTIONS.name || it.has_configs(configs));
+    let internal = InternalTopic::named(name)
+        .filter(|it| ![TRANSACTIONS.name, SHARES.name].contains(&it.name) || it.has_configs(configs));
     internal.map_or(Ok(()), |topic| Err(topic.refusal(topic.deletion_error)))
 }
 

@@ -7,8 +7,8 @@ pub use super::situation::{Plan, Situation};
 use super::situation::{at_most, find_topic};
 use super::topic_names::check_topic_name;
 use super::{
-    access, brokers, feature_levels, internal_topics, leader_balance, reassignment, rebuilds, recovery,
-    schemas, splits,
+    access, brokers, feature_levels, group_configs, internal_topics, leader_balance, reassignment, rebuilds,
+    recovery, schemas, splits,
 };
 use crate::image::MetadataImage;
 use crate::limits::{CLUSTER_PARTITIONS_MAX, PRODUCER_IDS_BLOCK};
@@ -36,6 +36,7 @@ pub fn plan(situation: Situation<'_>, command: &ControllerCommand) -> Plan {
         ControllerCommand::RemoveBroker { node, incarnation, removal } => {
             brokers::remove(situation, (*node, *incarnation), *removal)
         }
+        ControllerCommand::AlterGroup { group, configs } => group_configs::alter(image, group, configs),
         ControllerCommand::AlterBroker { node, configs } => broker_configs::alter(image, *node, configs),
         ControllerCommand::SetVoterCount { wanted } => brokers::set_voter_count(situation, *wanted),
         ControllerCommand::CreateTopic { id, name, partitions, replication, configs, assignment } => {

@@ -154,6 +154,7 @@ fn weight(record: &MetadataRecord) -> usize {
         | MetadataRecord::Broker(_)
         | MetadataRecord::BrokerRemoved { .. }
         | MetadataRecord::BrokerConfigured { .. }
+        | MetadataRecord::GroupConfigured { .. }
         | MetadataRecord::CoordinatorRecovered { .. }
         | MetadataRecord::CoordinatorVoters { .. }
         | MetadataRecord::TopicDeleted { .. }
@@ -179,7 +180,11 @@ const SCHEMA_BYTES_PER_WEIGHT: usize = 4096;
 fn image_weight(image: &MetadataImage) -> usize {
     let schema_bytes = usize::try_from(image.schemas.bytes()).unwrap_or(usize::MAX);
     let schemas = 2 * image.schemas.len() + schema_bytes / SCHEMA_BYTES_PER_WEIGHT;
-    image.topics.len() + image.topics.partition_count() + schemas + image.access.count()
+    image.topics.len()
+        + image.topics.partition_count()
+        + schemas
+        + image.access.count()
+        + image.group_configs.len()
 }
 
 /// Serialises the image into snapshot parts, one per entry. Returns no parts until the cluster has an id.
@@ -204,7 +209,12 @@ pub fn parts(image: &MetadataImage) -> Vec<SnapshotPart> {
         .map(|(node, configs)| MetadataRecord::BrokerConfigured { node: *node, configs: configs.clone() });
     let recovered =
         (image.recoveries > 0).then_some(MetadataRecord::CoordinatorRecovered { epoch: image.recoveries });
-    let brokers = brokers.chain(configured).chain(recovered);
+    let share_groups = image.group_configs.iter();
+    let share_groups = share_groups.map(|(group, configs)| MetadataRecord::GroupConfigured {
+        group: group.clone(),
+        configs: configs.clone(),
+    });
+    let brokers = brokers.chain(configured).chain(recovered).chain(share_groups);
     let topics = image.topics.iter().flat_map(|topic| topic_records(topic));
     let schemas = schema_records(&image.schemas);
     let access = image.access.records().map(MetadataRecord::Access);
@@ -338,6 +348,7 @@ pub fn restored(before: &MetadataImage, parts: &[SnapshotPart]) -> Result<Metada
             // These precede the topics, so applying them changes no partition.
             MetadataRecord::BrokerRemoved { .. }
             | MetadataRecord::BrokerConfigured { .. }
+            | MetadataRecord::GroupConfigured { .. }
             | MetadataRecord::CoordinatorRecovered { .. }
             | MetadataRecord::CoordinatorVoters { .. } => {
                 apply(&mut image, record)?;
@@ -462,6 +473,7 @@ mod tests {
             MetadataRecord::PartitionsAdded { id: id(2), partitions: added },
             MetadataRecord::PartitionPlaced { id: id(2), index: PartitionIndex(0), partition: moving },
             MetadataRecord::ProducerIds { next: ProducerId(5000) },
+            MetadataRecord::GroupConfigured { group: "g".into(), configs: [("a".into(), "b".into())].into() },
             MetadataRecord::BrokerConfigured { node: NodeId(1), configs: [("a".into(), "b".into())].into() },
             broker(3),
             MetadataRecord::BrokerRemoved { node: NodeId(3), incarnation: Incarnation(7) },

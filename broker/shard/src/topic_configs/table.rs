@@ -176,6 +176,15 @@ pub(super) const RAFTLINE_DURABILITY: ConfigKey = key(
      leader: the leader has fsynced the records. none: the leader has assigned their offsets.",
 );
 
+/// The config that marks a dead-letter topic (KIP-1191).
+pub const DEAD_LETTERS_ENABLE: ConfigKey = key(
+    "errors.deadletterqueue.group.enable",
+    Boolean,
+    Value("false"),
+    Words(&["true", "false"]),
+    "Whether share groups may write dead letters to this topic.",
+);
+
 pub(super) const RAFTLINE_TABLE: ConfigKey = key(
     "raftline.table",
     Text,
@@ -259,7 +268,7 @@ pub(super) const SEGMENT_MS: ConfigKey = key(
 );
 
 /// All topic configs, sorted by name.
-pub const CONFIG_KEYS: [ConfigKey; 43] = [
+pub const CONFIG_KEYS: [ConfigKey; 44] = [
     CLEANUP_POLICY,
     key(
         "compression.gzip.level",
@@ -294,6 +303,7 @@ pub const CONFIG_KEYS: [ConfigKey; 43] = [
     CONFLUENT_VALUE_SCHEMA_VALIDATION,
     CONFLUENT_VALUE_SUBJECT_NAME_STRATEGY,
     DELETE_RETENTION_MS,
+    DEAD_LETTERS_ENABLE,
     key(
         "file.delete.delay.ms",
         Long,

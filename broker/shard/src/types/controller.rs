@@ -28,6 +28,8 @@ pub enum ControllerCommand {
     AdmitBroker { node: NodeId },
     /// Sets (`Some`) or resets (`None`) configs of a broker.
     AlterBroker { node: NodeId, configs: BTreeMap<String, Option<String>> },
+    /// Sets configs of a share group, or resets those that are `None`.
+    AlterGroup { group: String, configs: BTreeMap<String, Option<String>> },
     /// Sets and removes users, ACLs and quotas, atomically.
     ChangeAccess(Vec<AccessRecord>),
     /// Changes the number of brokers that are voters of the metadata group.

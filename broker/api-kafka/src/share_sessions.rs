@@ -1,0 +1,114 @@
+//! The share sessions of Kafka clients. A session numbers a consumer's requests, remembers its partitions and holds
+//! its locks. It ends with a request of epoch -1, or with the connection that opened it.
+
+use super::fetch_sessions::ConnectionId;
+use crate::limits::{SHARE_SESSION_PARTITIONS_MAX, SHARE_SESSIONS_MAX};
+use parking_lot::Mutex;
+use raftline_kafka::api::Api;
+use raftline_kafka::error::ErrorCode;
+use raftline_kafka::shares::{ShareError, ShareRequest};
+use raftline_kafka::uuid::Uuid;
+use raftline_machines::shares::limits::NAME_BYTES_MAX;
+use raftline_services::shares::{ShareGroups, ShareSession};
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+
+/// The open sessions, by group id and member id.
+#[derive(Default)]
+pub(crate) struct ShareSessions(Mutex<HashMap<(String, String), OpenSession>>);
+
+struct OpenSession {
+    connection: ConnectionId,
+    /// The epoch that the next request must have.
+    epoch: i32,
+    partitions: BTreeSet<(Uuid, i32)>,
+    session: Arc<ShareSession>,
+}
+
+impl ShareSessions {
+    /// Checks a request against its session, and opens, updates or closes that. Returns the session, and for a
+    /// ShareFetch the partitions to read.
+    pub(crate) fn advance(
+        &self,
+        shares: &Arc<ShareGroups>,
+        (api, connection): (Api, ConnectionId),
+        request: &ShareRequest,
+    ) -> Result<(Arc<ShareSession>, Vec<(Uuid, i32)>), ShareError> {
+        if [&request.group_id, &request.member_id].iter().any(|id| id.is_empty() || id.len() > NAME_BYTES_MAX)
+        {
+            let why = format!("the group id and the member id must have from 1 to {NAME_BYTES_MAX} bytes");
+            return Err(ShareError::new(ErrorCode::InvalidRequest, why));
+        }
+        let (key, mut sessions) =
+            ((request.group_id.to_string(), request.member_id.to_string()), self.0.lock());
+        if request.session_epoch == OPEN {
+            check_opening(api, request)?;
+            let before = sessions.remove(&key);
+            if sessions.len() >= SHARE_SESSIONS_MAX {
+                let why = format!("this broker has reached its limit of {SHARE_SESSIONS_MAX} share sessions");
+                return Err(ShareError::new(ErrorCode::ShareSessionLimitReached, why));
+            }
+            // A consumer that has reconnected has given up its locks, even if the old connection seems open.
+            let kept = before.filter(|before| before.connection == connection).map(|before| before.session);
+            let session = kept.unwrap_or_else(|| Arc::new(shares.open_session(&key.0)));
+            sessions.insert(
+                key.clone(),
+                OpenSession { connection, epoch: OPEN, partitions: BTreeSet::new(), session },
+            );
+        }
+        let not_found = || {
+            ShareError::new(ErrorCode::ShareSessionNotFound, "the share session has ended: open a new one")
+        };
+        if request.session_epoch == CLOSE {
+            return sessions.remove(&key).map(|closed| (closed.session, Vec::new())).ok_or_else(not_found);
+        }
+        let open = sessions.get_mut(&key).ok_or_else(not_found)?;
+        if open.epoch != request.session_epoch {
+            let why = format!("the share session expects epoch {}: open a new session", open.epoch);
+            return Err(ShareError::new(ErrorCode::InvalidShareSessionEpoch, why));
+        }
+        open.epoch = open.epoch.checked_add(1).unwrap_or(1);
+        if api == Api::ShareAcknowledge {
+            return Ok((Arc::clone(&open.session), Vec::new()));
+        }
+        open.partitions
+            .extend(request.partitions.iter().map(|partition| (partition.topic_id, partition.index)));
+        for partition in &request.forgotten {
+            open.partitions.remove(partition);
+        }
+        if open.partitions.len() > SHARE_SESSION_PARTITIONS_MAX {
+            sessions.remove(&key);
+            let why = format!(
+                "a share session may read at most {SHARE_SESSION_PARTITIONS_MAX} partitions of one broker"
+            );
+            return Err(ShareError::new(ErrorCode::InvalidRequest, why));
+        }
+        Ok((Arc::clone(&open.session), open.partitions.iter().copied().collect()))
+    }
+
+    /// Ends the sessions that a connection has opened, which releases their records.
+    pub(crate) fn close_all(&self, connection: ConnectionId) {
+        let closed: Vec<_> = self.0.lock().extract_if(|_, open| open.connection == connection).collect();
+        drop(closed);
+    }
+}
+
+fn check_opening(api: Api, request: &ShareRequest) -> Result<(), ShareError> {
+    if api == Api::ShareAcknowledge {
+        Err(ShareError::new(
+            ErrorCode::InvalidShareSessionEpoch,
+            "only a ShareFetch can open a share session",
+        ))
+    } else if request.partitions.iter().any(|partition| !partition.acknowledgements.is_empty()) {
+        Err(ShareError::new(
+            ErrorCode::InvalidRequest,
+            "the request that opens a share session cannot acknowledge records",
+        ))
+    } else {
+        Ok(())
+    }
+}
+
+/// The epochs that open and close a session.
+const OPEN: i32 = 0;
+pub(crate) const CLOSE: i32 = -1;

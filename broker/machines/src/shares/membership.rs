@@ -1,0 +1,220 @@
+//! The members of share groups. Every member is assigned all partitions of its topics, so a join or a leave changes
+//! nothing for the others, and no worker is idle while any partition has a backlog.
+
+use super::coordinator::Context;
+use super::limits::{MEMBERS_MAX, NAME_BYTES_MAX, SUBSCRIPTION_TOPICS_MAX};
+use super::record::{Item, Store, Value};
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::time::Duration;
+use raftline_proto::ids::TopicId;
+use raftline_proto::shares::listings::Listing;
+use raftline_proto::shares::{
+    AssignedTopic, Assignment, Code, Failure, Group, Heartbeat, Listings, Member, Membership, Partition,
+    Topic,
+};
+use raftline_proto::time::Monotonic;
+
+/// A group's id and a member's id.
+type MemberKey = (String, String);
+
+/// The sessions of all members, which only the leader keeps. Invariant: `timers` has one item for each session.
+#[derive(Debug, Default)]
+pub(super) struct Sessions {
+    sessions: BTreeMap<MemberKey, Session>,
+    timers: BTreeSet<(Monotonic, MemberKey)>,
+}
+
+#[derive(Debug)]
+struct Session {
+    expires: Monotonic,
+    /// The id and partition count of each topic that the member was last assigned, if this leader has assigned any.
+    assigned: Option<Vec<(TopicId, i32)>>,
+}
+
+impl Sessions {
+    /// Starts a session for each stored member.
+    pub fn of(store: &Store, now: Monotonic) -> Self {
+        let mut sessions = Self::default();
+        for group in store.groups.keys() {
+            for (id, member) in store.members(group) {
+                sessions.insert(
+                    (group.clone(), id.clone()),
+                    Session { expires: now + timeout(member), assigned: None },
+                );
+            }
+        }
+        sessions
+    }
+
+    pub fn deadline(&self) -> Option<Monotonic> {
+        self.timers.first().map(|(expires, _)| *expires)
+    }
+
+    pub fn take_expired(&mut self, now: Monotonic) -> Option<MemberKey> {
+        let (_, key) = self.timers.first().filter(|(expires, _)| *expires <= now)?.clone();
+        self.remove(&key);
+        Some(key)
+    }
+
+    fn insert(&mut self, key: MemberKey, session: Session) {
+        self.timers.insert((session.expires, key.clone()));
+        self.sessions.insert(key, session);
+    }
+
+    fn remove(&mut self, key: &MemberKey) -> Option<Session> {
+        let session = self.sessions.remove(key)?;
+        self.timers.remove(&(session.expires, key.clone()));
+        Some(session)
+    }
+}
+
+impl Context<'_> {
+    pub(super) fn heartbeat(
+        &mut self,
+        heartbeat: Heartbeat,
+        may_create: bool,
+    ) -> Result<Membership, Failure> {
+        check(&heartbeat)?;
+        let Heartbeat { member_id: id, member_epoch, subscription, rack, mut client_id, client_host, .. } =
+            heartbeat;
+        let before = self.store.member(self.group, &id).cloned();
+        if member_epoch != JOIN && before.is_none() {
+            return Err(Failure::new(
+                Code::UnknownMemberId,
+                "the share group has no such member: join it again",
+            ));
+        }
+        let mut epoch = self.epoch().or_else(|missing| if may_create { Ok(0) } else { Err(missing) })?;
+        if member_epoch == LEAVE {
+            self.remove_member(&id);
+            return Ok(Membership { member_epoch, ..Membership::default() });
+        }
+        if member_epoch > epoch {
+            let why = "the member's epoch is above the group's: join the share group again";
+            return Err(Failure::new(Code::FencedMemberEpoch, why));
+        }
+        if before.is_none() && self.store.members(self.group).count() >= MEMBERS_MAX {
+            let why = format!("the share group has reached its limit of {MEMBERS_MAX} members");
+            return Err(Failure::new(Code::GroupMaxSizeReached, why));
+        }
+
+        let is_full_request = subscription.is_some();
+        let old = before.clone().unwrap_or_default();
+        let topics =
+            subscription.map(|it| it.topics.into_iter().collect::<BTreeSet<_>>().into_iter().collect());
+        client_id.truncate(client_id.floor_char_boundary(NAME_BYTES_MAX));
+        let member = Member {
+            topics: topics.unwrap_or_else(|| old.topics.clone()),
+            rack: rack.or(old.rack),
+            client_id,
+            client_host,
+            session_timeout_ms: heartbeat.session_timeout_ms,
+        };
+        if before.as_ref() != Some(&member) {
+            if member.topics != old.topics {
+                self.check_space()?;
+                epoch = epoch.saturating_add(1);
+            }
+            let stored = (Item::Member(id.clone()), Some(Value::Member(member.clone())));
+            self.write([(Item::Group, Some(Value::Group(Group { epoch }))), stored]);
+        }
+
+        let assignment = self.assignment(&member);
+        let assigned = Some(assignment.topics.iter().map(|topic| (topic.id(), topic.partitions)).collect());
+        let key = (self.group.into(), id);
+        let is_news = self.sessions.remove(&key).is_none_or(|session| session.assigned != assigned);
+        self.sessions.insert(key, Session { expires: self.now + timeout(&member), assigned });
+        let awaits_topic = assignment.topics.len() < member.topics.len();
+        let mut membership = Membership { member_epoch: epoch, awaits_topic, ..Membership::default() };
+        if is_news || is_full_request {
+            for topic in &assignment.topics {
+                self.record_assignment(topic, old.topics.binary_search(&topic.name).is_ok());
+                let unprepared = (0..topic.partitions)
+                    .filter(|index| self.store.head(self.group, topic.id(), *index).is_none());
+                membership.unprepared.extend(unprepared.map(|index| Partition::new(topic.id(), index)));
+            }
+            membership.assignment = Some(assignment);
+        }
+        Ok(membership)
+    }
+
+    pub(super) fn remove_member(&mut self, id: &str) {
+        self.sessions.remove(&(self.group.into(), id.into()));
+        let epoch = self.epoch().unwrap_or_default().saturating_add(1);
+        self.write([(Item::Group, Some(Value::Group(Group { epoch }))), (Item::Member(id.into()), None)]);
+    }
+
+    pub(super) fn assignment(&self, member: &Member) -> Assignment {
+        let assigned = |name: &String| {
+            let topic = self.topics.get(name)?;
+            Some(AssignedTopic::new(name.clone(), TopicId(topic.id), topic.partitions))
+        };
+        Assignment { topics: member.topics.iter().filter_map(assigned).collect() }
+    }
+
+    pub(super) fn list(&self) -> Listings {
+        let existing = self.store.groups.keys().filter(|group| self.store.epoch(group).is_some());
+        let listing = |group: &String| Listing {
+            group: group.clone(),
+            members: u32::try_from(self.store.members(group).count()).unwrap_or(u32::MAX),
+        };
+        Listings { groups: existing.map(listing).collect() }
+    }
+
+    /// Checks that the group exists and has no members.
+    pub(super) fn check_empty(&self) -> Result<(), Failure> {
+        self.epoch()?;
+        match self.store.members(self.group).next() {
+            Some(_) => Err(Failure::new(
+                Code::NonEmptyGroup,
+                "the share group has members: stop its consumers first",
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// Records that the group reads all partitions of a topic. A partition that was created after the group subscribed
+    /// starts at its first record, because `latest` would skip whatever was produced before the next heartbeat.
+    fn record_assignment(&mut self, topic: &AssignedTopic, was_subscribed: bool) {
+        let (id, partitions) = (topic.id(), topic.partitions);
+        let known = self.store.assigned_partitions(self.group, id);
+        if known >= Some(partitions) {
+            return;
+        }
+        let added = known.unwrap_or(if was_subscribed { 0 } else { partitions })..partitions;
+        for index in added {
+            if self.store.head(self.group, id, index).is_none() {
+                self.start_at(id, index, 0);
+            }
+        }
+        self.write([(Item::Topic(id), Some(Value::Topic(Topic { partitions })))]);
+    }
+}
+
+fn check(heartbeat: &Heartbeat) -> Result<(), Failure> {
+    let topics = heartbeat.subscription.as_ref().map_or(&[][..], |subscription| &subscription.topics);
+    let mut names = topics.iter().chain([&heartbeat.member_id]).chain(&heartbeat.rack);
+    let why = if names.any(|name| name.is_empty() || name.len() > NAME_BYTES_MAX) {
+        format!("a member id, rack or topic name must have from 1 to {NAME_BYTES_MAX} bytes")
+    } else if topics.len() > SUBSCRIPTION_TOPICS_MAX {
+        format!("a member may subscribe to at most {SUBSCRIPTION_TOPICS_MAX} topics")
+    } else if heartbeat.member_epoch == JOIN && topics.is_empty() {
+        "the first heartbeat must name the topics to consume".into()
+    } else if heartbeat.member_epoch < LEAVE {
+        "the member epoch must be at least -1".into()
+    } else {
+        return Ok(());
+    };
+    Err(Failure::new(Code::InvalidRequest, why))
+}
+
+fn timeout(member: &Member) -> Duration {
+    Duration::from_millis(member.session_timeout_ms.into())
+}
+
+/// The member epochs with which a consumer joins and leaves.
+const JOIN: i32 = 0;
+const LEAVE: i32 = -1;

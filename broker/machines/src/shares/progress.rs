@@ -1,0 +1,121 @@
+//! Stores the progress of queues at the coordinator, and lets operators describe, reset and delete it.
+
+use super::coordinator::{Context, ShareAnswer};
+use super::record::{Item, Value};
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use bytes::Bytes;
+use raftline_proto::ids::TopicId;
+use raftline_proto::shares::description::{DescribedMember, DescribedPartition};
+use raftline_proto::shares::reply::Response;
+use raftline_proto::shares::{
+    Code, Description, Empty, Failure, Group, Head, Member, Open, Partition, Progress, Reset, StoredPage,
+    Topic, Write,
+};
+
+impl Context<'_> {
+    /// Hands a partition's progress to a new queue, and fences the previous one.
+    pub(super) fn open(&mut self, Open { partition, owner, start }: Open) -> ShareAnswer {
+        let (topic, index) = key(partition);
+        if !self.store.assigned_partitions(self.group, topic).is_some_and(|count| (0..count).contains(&index))
+        {
+            let why = "no member of the share group has been assigned this partition: join the group first";
+            return Err(Failure::new(Code::UnknownTopicOrPartition, why));
+        }
+        let head = match (self.store.head(self.group, topic, index), start) {
+            (Some(head), _) => head,
+            (None, Some(start)) => self.start_at(topic, index, start),
+            (None, None) => return Ok(Response::NeedsStart(Empty {})),
+        };
+        // The previous queue's locks have ended with it.
+        let head = Head { owner, sequence: 0, acquired: 0, ..head };
+        self.write([(Item::Head(topic, index), Some(Value::Head(head)))]);
+        let pages = self
+            .store
+            .pages(self.group, topic, index)
+            .map(|(id, content)| StoredPage { id, content: content.clone() });
+        Ok(Response::Progress(Progress { head: Some(head), pages: pages.collect() }))
+    }
+
+    /// Applies the next write of the partition's current queue. A repeated or delayed write changes nothing.
+    pub(super) fn store_progress(&mut self, Write { partition, head, pages }: Write) -> Result<(), Failure> {
+        let ((topic, index), head) = (key(partition), head.unwrap_or_default());
+        match self.store.head(self.group, topic, index).filter(|stored| stored.owner == head.owner) {
+            Some(stored) if head.sequence <= stored.sequence => Ok(()),
+            Some(stored) if head.sequence == stored.sequence + 1 => {
+                // A page that came from another broker shares the buffer of a whole message.
+                let value = |content: &[u8]| {
+                    (!content.is_empty()).then(|| Value::Page(Bytes::copy_from_slice(content)))
+                };
+                let pages =
+                    pages.iter().map(|page| (Item::Page(topic, index, page.id), value(&page.content)));
+                self.write(pages.chain([(Item::Head(topic, index), Some(Value::Head(head)))]));
+                Ok(())
+            }
+            Some(_) | None => Err(Failure::new(
+                Code::FencedStateEpoch,
+                "the partition has a new leader, or the share group was reset or deleted",
+            )),
+        }
+    }
+
+    pub(super) fn reset(&mut self, reset: &Reset, may_create: bool) -> Result<(), Failure> {
+        let counts: BTreeMap<_, _> =
+            self.topics.values().map(|topic| (TopicId(topic.id), topic.partitions)).collect();
+        let is_known = |(topic, index)| counts.get(&topic).is_some_and(|count| (0..*count).contains(&index));
+        if !reset.starts.iter().all(|start| is_known(key(start.partition))) {
+            let why = "the share coordinator does not know one of the partitions yet: try again";
+            return Err(Failure::new(Code::CoordinatorLoadInProgress, why));
+        }
+        if may_create && self.epoch().is_err() {
+            self.check_space()?;
+            self.write([(Item::Group, Some(Value::Group(Group { epoch: 0 })))]);
+        }
+        self.check_empty()?;
+        for start in &reset.starts {
+            let (topic, index) = key(start.partition);
+            if self.store.assigned_partitions(self.group, topic).is_none() {
+                self.check_space()?;
+                self.write([(Item::Topic(topic), Some(Value::Topic(Topic { partitions: counts[&topic] })))]);
+            }
+            self.start_at(topic, index, start.offset);
+        }
+        Ok(())
+    }
+
+    pub(super) fn forget(&mut self, topics: &[alloc::string::String]) -> Result<(), Failure> {
+        self.check_empty()?;
+        let ids: Vec<_> = topics.iter().filter_map(|name| Some(TopicId(self.topics.get(name)?.id))).collect();
+        self.delete_items(|item| item.topic().is_some_and(|topic| ids.contains(&topic)));
+        Ok(())
+    }
+
+    pub(super) fn describe(&self) -> Result<Description, Failure> {
+        let member = |(id, member): (&_, &Member)| DescribedMember {
+            id: Clone::clone(id),
+            member: Some(member.clone()),
+            assignment: Some(self.assignment(member)),
+        };
+        let partitions = self.store.items(self.group, Item::Head(TopicId(0), 0)).map_while(|entry| {
+            let (Item::Head(topic, index), Value::Head(head)) = entry else { return None };
+            Some(DescribedPartition { partition: Some(Partition::new(*topic, *index)), head: Some(*head) })
+        });
+        let members = self.store.members(self.group).map(member).collect();
+        Ok(Description { epoch: self.epoch()?, members, partitions: partitions.collect() })
+    }
+
+    /// Replaces a partition's progress with a start offset. No queue owns the result.
+    pub(super) fn start_at(&mut self, topic: TopicId, index: i32, start: u64) -> Head {
+        let head = Head { start, end: start, ..Head::default() };
+        let pages = self.store.pages(self.group, topic, index);
+        let mut changes: Vec<_> = pages.map(|(id, _)| (Item::Page(topic, index, id), None)).collect();
+        changes.push((Item::Head(topic, index), Some(Value::Head(head))));
+        self.write(changes);
+        head
+    }
+}
+
+fn key(partition: Option<Partition>) -> (TopicId, i32) {
+    let partition = partition.unwrap_or_default();
+    (partition.topic(), partition.index)
+}

@@ -1,0 +1,108 @@
+//! Appends a queue's dead letters to its group's dead-letter topic, on whichever broker leads that.
+
+use super::queues::QueueHandle;
+use super::{ShareGroups, not_leader};
+use crate::limits::{DEAD_LETTER_PAUSE, SHARE_READ_BYTES, SHARE_REQUEST_TIMEOUT};
+use crate::partitions::{Append, ReplySink, Writable, produced};
+use crate::request::Arrival;
+use raftline_executor::share_batches::{Origin, dead_letters};
+use raftline_machines::shares::queue::DeadLetter;
+use raftline_proto::batch;
+use raftline_proto::shares::call::Call;
+use raftline_proto::shares::{Code, DeadLetters, Failure, Partition};
+use raftline_proto::transactions::Isolation;
+use raftline_shard::controller::group_configs::{ShareSettings, check_dead_letter_topic};
+use raftline_shard::topic_configs::Settings;
+use raftline_shard::types::{Durability, FetchError, Precondition, ProduceError};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::oneshot;
+
+impl ShareGroups {
+    /// Appends one batch with the first of `letters`, and returns those that have committed. Pauses after a failure.
+    pub(super) async fn write_dead_letters(
+        self: &Arc<Self>,
+        handle: &QueueHandle,
+        mut letters: Vec<DeadLetter>,
+        settings: &ShareSettings,
+    ) -> Vec<DeadLetter> {
+        let written = self.try_dead_letters(handle, &letters, settings).await;
+        if let Err(why) = &written {
+            self.warn(&handle.group, &format!("its dead letters are waiting, because {why}"));
+            tokio::time::sleep(DEAD_LETTER_PAUSE).await;
+        }
+        letters.truncate(written.unwrap_or(0));
+        letters
+    }
+
+    async fn try_dead_letters(
+        self: &Arc<Self>,
+        handle: &QueueHandle,
+        mut letters: &[DeadLetter],
+        settings: &ShareSettings,
+    ) -> Result<usize, String> {
+        let name = settings.dead_letter_topic.as_deref().unwrap_or_default();
+        let topic = self.cluster.topic(name).ok_or_else(|| {
+            format!(
+                "the topic {name} does not exist: create it with errors.deadletterqueue.group.enable=true"
+            )
+        })?;
+        check_dead_letter_topic(&topic)?;
+        let mut source = Vec::new();
+        if settings.copies_records {
+            let limits = (SHARE_READ_BYTES, Duration::ZERO);
+            match self.fetch(handle.raft_group, letters[0].offset, Isolation::ReadUncommitted, limits).await {
+                Ok(found) if !found.batches.is_empty() => source = found.batches,
+                Err(FetchError::OffsetOutOfRange { start_offset, .. }) => {
+                    letters =
+                        &letters[..letters.partition_point(|letter| letter.offset < start_offset.0).max(1)];
+                }
+                Ok(_) | Err(_) => {
+                    return Err(format!("the records cannot be read from {} at the moment", handle.topic));
+                }
+            }
+        }
+        let origin = Origin { group: &handle.group, topic: &handle.topic, partition: handle.partition.index };
+        let bytes_max = Settings::of(&topic.configs).message_bytes_max as usize;
+        let (batch, count) = dead_letters(origin, letters, &source, (self.links.clock.now().wall, bytes_max));
+        let index = handle.partition.index % i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
+        let partition = Partition::new(topic.id, index);
+        let (_, target) = self.locate(partition).map_err(|failure| failure.message)?;
+        let call = Call::DeadLetters(DeadLetters { partition: Some(partition), batch });
+        self.deliver(target, &call).await.map_err(|failure| failure.message)?;
+        Ok(count)
+    }
+
+    /// Appends dead letters to a partition that this broker leads, and waits for a quorum's disks.
+    pub(super) async fn append_dead_letters(
+        &self,
+        DeadLetters { partition, batch: bytes }: DeadLetters,
+    ) -> Result<(), Failure> {
+        let invalid = |why: String| Failure::new(Code::InvalidRequest, why);
+        let (topic, group) = self.locate(partition.unwrap_or_default())?;
+        let writable =
+            check_dead_letter_topic(&topic).and_then(|()| Writable::of(&topic)).map_err(invalid)?;
+        let append = Append {
+            group,
+            info: batch::validate(&bytes).map_err(|error| invalid(error.to_string()))?,
+            bytes,
+            precondition: Precondition::None,
+            durability: Durability::Quorum,
+            arrival: Arrival { at: self.links.clock.monotonic(), trace: None },
+            deadline: self.links.clock.after(SHARE_REQUEST_TIMEOUT),
+        };
+        let (sender, reply) = oneshot::channel();
+        self.partitions.append(writable, append, ReplySink::One(sender)).await.map_err(|_| not_leader())?;
+        match reply.await.map(produced) {
+            Ok(Ok(_)) => Ok(()),
+            Ok(Err(ProduceError::DiskFull { .. })) => {
+                Err(invalid(format!("the disk of {}'s leader is full", topic.name)))
+            }
+            Ok(Err(ProduceError::TooLarge { .. })) => Err(invalid(format!(
+                "a dead letter exceeds max.message.bytes of {}: raise that config",
+                topic.name
+            ))),
+            Ok(Err(_)) | Err(_) => Err(not_leader()),
+        }
+    }
+}
