@@ -10,6 +10,7 @@ mod placement;
 pub mod reassign;
 pub mod recovery;
 mod restore;
+mod scale;
 pub mod upgrade;
 
 use crate::global_options::GlobalOptions;
@@ -87,6 +88,11 @@ pub enum ClusterCommand {
         /// The broker's node id.
         node: u32,
     },
+    /// Adapt the cluster to the brokers 1 to COUNT.
+    ///
+    /// Waits up to --timeout for those brokers, drains and removes the brokers with higher ids, and moves replicas to
+    /// brokers that have less than half of their share. It starts no process.
+    Scale(scale::ScaleArgs),
     /// Rebuild a broker's replicas after the loss of its data directory.
     ///
     /// Start the broker with an empty data directory, before or after this command.
@@ -216,6 +222,7 @@ pub async fn run(common: &GlobalOptions, command: ClusterCommand) -> anyhow::Res
             let removal = if accept_loss { Removal::LostWithRecords } else { Removal::Lost };
             membership::replace(common, node, removal, no_wait).await
         }
+        ClusterCommand::Scale(args) => scale::run(common, &args).await,
         ClusterCommand::Snapshot => snapshot_metadata(common).await,
         ClusterCommand::Voters { count } => membership::count_voters(common, count).await,
         ClusterCommand::Recover(args) => recovery::metadata(common, args).await,

@@ -7,12 +7,13 @@ use crate::timeouts::bounded;
 use anyhow::{Context, ensure};
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Subcommand};
-use raftline_client::Secret;
 use raftline_client::descriptions::UserInfo;
+use raftline_client::{Admin, Secret};
 use raftline_security::files::read_secret;
 use raftline_security::random_bytes;
 use serde_json::{Value, json};
-use std::path::PathBuf;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use tokio::time::Instant;
 
 /// The subcommands of `raftline user`. Principals from certificates and tokens need no user.
@@ -22,6 +23,11 @@ pub enum UserCommand {
     Create(PasswordArgs),
     /// Change a user's password.
     SetPassword(PasswordArgs),
+    /// Create or update one user for each file in a directory, such as a mounted Kubernetes Secret.
+    Import {
+        /// Each file is named after a user and contains its password. Names that start with a dot are skipped.
+        directory: PathBuf,
+    },
     /// List all users.
     List,
     /// Show a user's mechanisms.
@@ -41,7 +47,7 @@ pub struct PasswordArgs {
     #[arg(long, value_name = "FILE", conflicts_with = "password_stdin")]
     new_password_file: Option<PathBuf>,
     /// Number of PBKDF2 iterations.
-    #[arg(long, default_value_t = 4096, value_parser = clap::value_parser!(u32).range(4096..=16_384))]
+    #[arg(long, default_value_t = ITERATIONS, value_parser = clap::value_parser!(u32).range(4096..=16_384))]
     iterations: u32,
 }
 
@@ -52,7 +58,10 @@ pub struct PasswordArgs {
 pub async fn run(common: &GlobalOptions, command: UserCommand, matches: &ArgMatches) -> anyhow::Result<()> {
     let password = match &command {
         UserCommand::Create(args) | UserCommand::SetPassword(args) => args.password(common, matches)?,
-        UserCommand::List | UserCommand::Describe { .. } | UserCommand::Delete { .. } => None,
+        UserCommand::Import { .. }
+        | UserCommand::List
+        | UserCommand::Describe { .. }
+        | UserCommand::Delete { .. } => None,
     };
     let common = &GlobalOptions { began: Instant::now(), ..common.clone() };
     bounded(common, execute(common, command, password)).await
@@ -96,6 +105,7 @@ async fn execute(common: &GlobalOptions, command: UserCommand, given: Option<Sec
             .with_context(|| format!("user `{name}` does not exist: see `raftline user list`"))
     };
     let (args, done) = match command {
+        UserCommand::Import { directory } => return import(common, &admin, &directory).await,
         UserCommand::List => return common.print(&rows(&users), &users.iter().map(document).collect()),
         UserCommand::Describe { name } => {
             return common.print(&rows([find(&name)?]), &document(find(&name)?));
@@ -124,6 +134,30 @@ async fn execute(common: &GlobalOptions, command: UserCommand, given: Option<Sec
     )
 }
 
+/// Reads every file before it changes a user, so that an unusable file changes nothing.
+async fn import(common: &GlobalOptions, admin: &Admin, directory: &Path) -> anyhow::Result<()> {
+    let mut passwords = BTreeMap::new();
+    for entry in directory.read_dir().with_context(|| format!("cannot list {}", directory.display()))? {
+        let path = entry?.path();
+        let name = path.file_name().and_then(|name| name.to_str());
+        let name = name.with_context(|| format!("the name of {} is not UTF-8", path.display()))?;
+        if !name.starts_with('.') {
+            passwords.insert(name.to_owned(), read_secret(&path)?);
+        }
+    }
+    ensure!(
+        !passwords.is_empty(),
+        "{} has no files: add one per user, with its password",
+        directory.display()
+    );
+    for (name, password) in &passwords {
+        let stored = admin.set_password(name, password, ITERATIONS).await;
+        stored.with_context(|| format!("failed to set the password of {}", name.escape_debug()))?;
+    }
+    let names: Vec<String> = passwords.into_keys().collect();
+    common.print(&format!("Imported users: {}\n", names.join(", ")), &json!({ "names": names }))
+}
+
 fn rows<'a>(users: impl IntoIterator<Item = &'a UserInfo>) -> String {
     let rows = users.into_iter().flat_map(|user| {
         user.iterations
@@ -136,3 +170,6 @@ fn rows<'a>(users: impl IntoIterator<Item = &'a UserInfo>) -> String {
 fn document(user: &UserInfo) -> Value {
     json!({ "name": user.name, "iterations": user.iterations })
 }
+
+/// The default number of PBKDF2 iterations, as in Kafka.
+const ITERATIONS: u32 = 4096;

@@ -103,6 +103,19 @@ pub const KEYS: &[Key] = &[
         help: "Run a single development broker: broker 1 of cluster \"dev\", with topics created on first use",
     },
     Key { dev_default: Some("1"), ..unset("node-id", "ID", "Permanent id of this broker, starting at 1") },
+    unset("node-id-file", "FILE", "Read the node id from this file, unless --node-id is set"),
+    unset(
+        "hostname-pattern",
+        "PATTERN",
+        "Take the node id and the rack from the host name, unless other options set them. Examples: kafka-{id}, \
+         kafka-{id}.{rack}, and kafka-{id-1} for hosts that are numbered from 0",
+    ),
+    unset(
+        "hostname",
+        "NAME",
+        "Host name for --hostname-pattern, and for the placeholder {hostname} in addresses and paths [default: \
+         the machine's host name]",
+    ),
     Key {
         dev_default: Some("dev"),
         ..unset("cluster", "NAME", "Cluster name; must be the same on all brokers")
@@ -221,14 +234,15 @@ pub const KEYS: &[Key] = &[
         "Rack or zone of this broker. Replicas are spread across racks, and consumers can fetch from their \
          own rack",
     ),
+    unset("rack-file", "FILE", "Read the rack from this file, unless --rack is set"),
     Key {
         name: "peer",
         value: "ID=HOST:PORT",
         default: None,
         dev_default: None,
         arity: Arity::Many,
-        help: "Id and gRPC address of a broker that forms the new cluster; repeat for every initial broker, \
-            including this one [default: only this broker]",
+        help: "Id and gRPC address of a broker that forms the new cluster; repeat for every initial broker. A \
+            broker that is not in the list joins the cluster through these brokers [default: only this broker]",
     },
     Key {
         name: "join",
@@ -238,6 +252,16 @@ pub const KEYS: &[Key] = &[
         arity: Arity::Many,
         help: "Join an existing cluster through this address, instead of forming one with --peer; repeat to add \
          fallbacks",
+    },
+    Key {
+        arity: Arity::Switch,
+        ..one(
+            "rejoin-after-removal",
+            "",
+            "false",
+            "When started on the data directory of a removed broker, rename that directory and join with an \
+             empty one. A broker that is removed while it runs then waits to be stopped instead of exiting",
+        )
     },
     unset(
         "shards",
@@ -440,6 +464,12 @@ pub const KEYS: &[Key] = &[
         "peer-tls-key",
         "FILE",
         "Private key for the certificate presented to other brokers [default: --tls-key]",
+    ),
+    unset(
+        "peer-tls-name",
+        "PATTERN",
+        "DNS name that identifies a broker's certificate, such as kafka-{id}.example.com. Without {id}, all \
+         brokers may share one certificate [default: only a raftline:// URI identifies a broker]",
     ),
     Key {
         arity: Arity::Many,

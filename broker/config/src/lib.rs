@@ -12,6 +12,7 @@ pub mod security;
 mod security_options;
 mod sources;
 mod table_options;
+mod template;
 #[cfg(test)]
 mod tests;
 
@@ -57,6 +58,8 @@ pub struct Config {
     pub peers: BTreeMap<NodeId, String>,
     /// The `host:port` addresses of brokers in the existing cluster that this broker joins.
     pub join: Vec<String>,
+    /// Whether a removed broker's data directory is renamed at startup, so that the broker can join again.
+    pub rejoins_after_removal: bool,
     /// The number of shards: the threads among which the partitions are divided.
     pub shards: u32,
     /// The number of network threads.
@@ -249,7 +252,10 @@ fn resolve(values: &Values, cores: usize) -> Result<Config, ConfigError> {
     })?;
     let data_dir =
         reader.required("data-dir", "a path", |text| (!text.is_empty()).then(|| PathBuf::from(text)))?;
-    let (peers, join) = (reader.peers(node)?, reader.join()?);
+    let (peers, join) = match (reader.peers()?, reader.join()?) {
+        (Some(peers), _) if !peers.contains_key(&node) => (None, peers.into_values().collect()),
+        configured => configured,
+    };
     let grpc = reader.grpc(node, &peers)?;
     let advertise_grpc = reader.advertise_grpc(&grpc)?;
     if advertise_grpc.is_none() {
@@ -267,7 +273,7 @@ fn resolve(values: &Values, cores: usize) -> Result<Config, ConfigError> {
     };
     let default_shards = u64::try_from(if cores <= 2 { 1 } else { cores }).unwrap_or(1);
     let replication_max = u64::try_from(REPLICAS_MAX.min(VOTERS_MAX)).unwrap_or(1);
-    let security = reader.security(&kafka, &tables)?;
+    let security = reader.security(&kafka, &tables, peers.len() > 1 || !join.is_empty())?;
     Ok(Config {
         dev,
         node,
@@ -325,6 +331,8 @@ fn resolve(values: &Values, cores: usize) -> Result<Config, ConfigError> {
         )?,
         peers,
         join,
+        rejoins_after_removal: reader
+            .required("rejoin-after-removal", "true or false", |t| t.parse().ok())?,
     })
 }
 
@@ -419,7 +427,7 @@ impl Reader<'_> {
     }
 
     /// Returns the cluster's initial brokers, or `None` if `--peer` is not set.
-    fn peers(&self, node: NodeId) -> Result<Option<BTreeMap<NodeId, String>>, ConfigError> {
+    fn peers(&self) -> Result<Option<BTreeMap<NodeId, String>>, ConfigError> {
         let Some(value) = self.values.get("peer") else { return Ok(None) };
         let mut peers = BTreeMap::new();
         for text in &value.texts {
@@ -431,13 +439,6 @@ impl Reader<'_> {
         }
         if peers.len() > VOTERS_MAX {
             return Err(self.invalid("peer", &format!("at most {VOTERS_MAX} brokers")));
-        }
-        if !peers.contains_key(&node) {
-            let expected = format!(
-                "a list that includes this broker (node-id {node}). To add a broker to an existing cluster, \
-                 use --join with the address of any broker"
-            );
-            return Err(self.invalid("peer", &expected));
         }
         Ok(Some(peers))
     }

@@ -1,17 +1,19 @@
 //! A broker's security configuration, with the certificates and keys that it names, which are reloaded when they
 //! change.
 //!
-//! In reading order: `policy` (the listeners' requirements), `certificates`, `peer_tls` (authentication between
-//! brokers), `token_keys`, `jwks_client`. Authorisation is in `services/admission`.
+//! In reading order: `policy` (the listeners' requirements), `certificates`, `peer_names` and `peer_tls`
+//! (authentication between brokers), `token_keys`, `jwks_client`. Authorisation is in `services/admission`.
 
 mod certificates;
 mod jwks_client;
+mod peer_names;
 mod peer_tls;
 mod policy;
 mod token_keys;
 
 pub use certificates::{Certificates, ClientCertificate};
 pub use jwks_client::is_loopback;
+pub use peer_names::{CertifiedPeer, PeerName};
 pub use peer_tls::{PeerConnector, PeerProtocol};
 pub use policy::{
     AclMode, ConnectionLimits, ListenerSecurity, OAuthConfig, PeerTls, SecurityConfig, TlsFiles, TlsMode,
@@ -37,8 +39,7 @@ impl Security {
     /// Loads the configured certificate and key files. Token keys at a URL are fetched later, so that a broker can
     /// start while the token issuer is down.
     pub fn load(config: SecurityConfig, cluster: &str, node: NodeId) -> Result<Self, FileError> {
-        let certificates =
-            config.tls.clone().map(|files| Certificates::load(files, config.peers, cluster, node));
+        let certificates = config.tls.clone().map(|files| Certificates::load(files, &config, cluster, node));
         let token_keys = config.oauth.clone().map(TokenKeys::load).transpose()?.map(Arc::new);
         Ok(Self { certificates: certificates.transpose()?.map(Arc::new), token_keys, config })
     }

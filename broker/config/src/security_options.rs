@@ -3,8 +3,8 @@
 
 use super::{ConfigError, KafkaListener, Reader, TablesConfig, host_port, ranged};
 use crate::security::{
-    AclMode, ConnectionLimits, ListenerSecurity, OAuthConfig, PeerTls, SecurityConfig, TlsFiles, TlsMode,
-    is_loopback,
+    AclMode, ConnectionLimits, ListenerSecurity, OAuthConfig, PeerName, PeerTls, SecurityConfig, TlsFiles,
+    TlsMode, is_loopback,
 };
 use raftline_security::sasl::Mechanism;
 use raftline_security::tokens::TokenRules;
@@ -40,6 +40,7 @@ impl Reader<'_> {
         &self,
         kafka: &[KafkaListener],
         tables: &TablesConfig,
+        has_peers: bool,
     ) -> Result<SecurityConfig, ConfigError> {
         let (grpc, http) =
             (self.listener("grpc")?.unwrap_or_default().0, self.listener("http")?.unwrap_or_default().0);
@@ -70,6 +71,11 @@ impl Reader<'_> {
             grpc,
             http,
             peers,
+            peer_name: self.optional(
+                "peer-tls-name",
+                "a DNS name with at most one {id}, such as kafka-{id}.example.com",
+                PeerName::parse,
+            )?,
             tls: self.tls_files(&listeners, peers)?,
             principal_rules: rules
                 .map_err(|expected: String| self.invalid("tls-principal-rules", &expected))?,
@@ -90,7 +96,6 @@ impl Reader<'_> {
             },
             insecure_listen: self.switch("insecure-listen")?.unwrap_or_default(),
         };
-        let has_peers = self.texts("peer").count() > 1 || self.values.get("join").is_some();
         if has_peers && peers != PeerTls::Required && !config.accepts_uncertified_peers() {
             let key = if acls == AclMode::Enforce { "acls" } else { "grpc" };
             return Err(self.invalid(

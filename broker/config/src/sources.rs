@@ -1,6 +1,7 @@
 //! Reads raw values from the command line, the environment, the config file and the defaults, in that order of
 //! precedence.
 
+mod derived;
 mod kafka_properties;
 
 use super::ConfigError;
@@ -174,6 +175,7 @@ pub fn gather(
             values.0.entry(key.name).or_insert_with(value);
         }
     }
+    derived::derive(&mut values)?;
     Ok(values)
 }
 

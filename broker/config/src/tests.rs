@@ -119,6 +119,41 @@ fn peers_come_from_flags_environment_and_lists() {
 }
 
 #[test]
+fn one_file_configures_initial_and_later_brokers() {
+    let file = file(
+        "cluster = 'c'\ndata-dir = '/data/{id}'\npeer = ['1=k-0:1', '2=k-1:1']\nhostname-pattern = 'k-{id-1}.{rack}'\n\
+         grpc = '0.0.0.0:1'\nadvertise-grpc = 'k-{id-1}:1'\nkafka = ['{hostname}:{id+9091}']\n",
+    );
+    let on = |host| config(&["--config", file.path().to_str().unwrap()], &[("RAFTLINE_HOSTNAME", host)]);
+    let (initial, later) = (on("k-1.east"), on("k-3.west.example.com"));
+    assert_eq!((initial.node, initial.rack.as_deref()), (NodeId(2), Some("east")));
+    assert!(initial.peers.len() == 2 && initial.join.is_empty());
+    assert_eq!((later.node, later.rack.as_deref()), (NodeId(4), Some("west")));
+    assert!(later.peers.is_empty() && later.join == ["k-0:1", "k-1:1"]);
+    assert_eq!((later.data_dir.to_str(), later.advertise_grpc.as_deref()), (Some("/data/4"), Some("k-3:1")));
+    assert_eq!(later.kafka[0].bind, "k-3.west.example.com:9095");
+}
+
+#[test]
+fn an_explicit_id_wins_over_a_file_over_the_host_name() {
+    let (id, rack) = (file("7\n"), file(" zone a\r\n"));
+    let by_name = ["--dev", "--hostname-pattern={rack}-{id}", "--hostname=r-5"];
+    let files = ["--node-id-file", id.path().to_str().unwrap(), "--rack-file", rack.path().to_str().unwrap()];
+    for (args, node, rack) in [
+        (by_name.to_vec(), 5, "r"),
+        ([&by_name[..], &files].concat(), 7, "zone a"),
+        ([&by_name[..], &files, &["--node-id=9", "--rack=x"]].concat(), 9, "x"),
+    ] {
+        let config = config(&args, &[]);
+        assert_eq!((config.node, config.rack.as_deref()), (NodeId(node), Some(rack)));
+    }
+    let wrong = file("seven");
+    let path = wrong.path().to_str().unwrap();
+    let message = error(&["--dev", "--node-id-file", path], &[]);
+    assert!(message.contains(&format!("`node-id` = `seven` (from file {path})")), "{message}");
+}
+
+#[test]
 fn errors_name_key_value_origin_and_expected_values() {
     let cases: &[(&[&str], &str)] = &[
         (
@@ -134,7 +169,15 @@ fn errors_name_key_value_origin_and_expected_values() {
         (&["--disk-reserve", "5 elephants"], "64MiB"),
         (&["--default-segment-bytes", "1"], "from 4096 to"),
         (&["--log-format", "xml"], "text or json"),
-        (&["--peer", "2=b:2"], "includes this broker (node-id 1)"),
+        (&["--peer", "2=b:2", "--join", "b:2"], "either --join or --peer"),
+        (&["--peer", "2=b:2", "--acls", "enforce"], "`--peer-tls required` as well"),
+        (&["--hostname-pattern", "kafka"], "a host name with {id}, {rack} or both"),
+        (&["--hostname-pattern", "k-{id}", "--hostname", "k-0"], "host name, `k-0`. Node ids start at 1"),
+        (&["--rack-file", "/dev/null"], "`rack-file` = `/dev/null` (from command line)"),
+        (&["--rack-file", "/dev/null"], "but it is empty"),
+        (&["--rack-file", "/no/such/file"], "but it cannot be read"),
+        (&["--advertise-grpc", "{rack}:1"], "give --rack, which is needed for advertise-grpc"),
+        (&["--peer-tls-name", "{id}.{id}"], "at most one {id}"),
         (&["--peer", "1=a:1", "--peer", "1=b:2"], "a different id and a different address for each broker"),
         (&["--peer", "1:a:1"], "ID=HOST:PORT"),
         (&["--peer", "1=a:0"], "ID=HOST:PORT"),

@@ -97,6 +97,7 @@ impl ClientIdentity {
         let stranger = RequestContext::anonymous(BROKERS.into(), self.client.address);
         match self.peer {
             PeerProof::Node(node) => RequestContext { principal: format!("Node:{node}").into(), ..stranger },
+            PeerProof::AnyNode => RequestContext { principal: "Node:any".into(), ..stranger },
             PeerProof::NotNeeded | PeerProof::Missing => stranger,
         }
     }

@@ -5,7 +5,7 @@ use super::acceptor::Connection;
 use super::client_identity::ClientIdentity;
 use super::read_ahead::ReadAhead;
 use crate::limits::UNPROVEN_BYTES_MAX;
-use raftline_config::security::{ClientCertificate, ListenerSecurity, PeerProtocol, TlsMode};
+use raftline_config::security::{CertifiedPeer, ClientCertificate, ListenerSecurity, PeerProtocol, TlsMode};
 use raftline_peer::{FIRST_BYTE, PeerProof};
 use raftline_security::certificate::Holder;
 use raftline_security::rustls::server::Acceptor;
@@ -222,8 +222,12 @@ impl<'a> ConnectionSetup<'a> {
     /// handshake was one between brokers, because only such a handshake verifies it against the brokers' own CAs.
     fn adopt_certificate(&mut self, holder: &Holder) {
         if self.identity.peer_protocol.is_some() {
-            self.identity.peer =
-                holder.node(&self.broker.identity.cluster_name()).map_or(PeerProof::Missing, PeerProof::Node);
+            let name = self.broker.security.config.peer_name.as_ref();
+            self.identity.peer = match CertifiedPeer::of(holder, &self.broker.identity.cluster_name(), name) {
+                Some(CertifiedPeer::Node(node)) => PeerProof::Node(node),
+                Some(CertifiedPeer::AnyNode) => PeerProof::AnyNode,
+                None => PeerProof::Missing,
+            };
             return;
         }
         let rules = self.broker.security.config.principal_rules.as_ref();

@@ -35,6 +35,7 @@ mod join;
 mod listeners;
 mod preflight;
 mod readmission;
+mod rejoin;
 mod tasks;
 
 pub use error::ServeError;
@@ -119,7 +120,7 @@ async fn open_and_run(
     let security = Arc::new(prepare(&config).await?);
     let _reloading = security.keep_current().map_err(ServeError::Signals)?;
     security.warnings(clock.now().wall).iter().for_each(|warning| tracing::warn!("{warning}"));
-    let identity = Arc::new(claim(&config)?);
+    let identity = Arc::new(rejoin::claim_or_replace(&mut config)?);
     let boot = BootId(rand::random());
     let peers = Peers::with_connector(Arc::clone(&identity), boot, &config.peers, security.peer_connector());
     let joins = tokio::select! {
@@ -168,8 +169,9 @@ async fn open_and_run(
     // Stop the engine even after an error. It would otherwise keep writing to a directory that may be deleted, or owned
     // by another process.
     stop_engine(engine).await;
+    rejoin::record_removal(&ended, &config, &identity);
     release_directory(&identity, is_right).await;
-    ended
+    rejoin::wait_if_removed(ended, &config, &peers, &asked).await
 }
 
 /// Performs the startup steps that have no side effects, so that `--check` can run them while a broker is running with

@@ -60,6 +60,8 @@ pub struct PeerService {
 pub enum PeerProof {
     /// The caller presented this node's certificate.
     Node(NodeId),
+    /// The caller presented the certificate that all brokers share.
+    AnyNode,
     /// There is no certificate, and the configuration requires none.
     NotNeeded,
     Missing,
@@ -76,7 +78,7 @@ impl PeerProof {
                 Some(format!("the connecting broker's certificate belongs to broker {certified}"))
             }
             Self::Missing => Some(Self::MISSING.to_owned()),
-            Self::Node(_) | Self::NotNeeded => None,
+            Self::Node(_) | Self::AnyNode | Self::NotNeeded => None,
         }
     }
 }

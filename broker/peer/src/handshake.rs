@@ -307,6 +307,13 @@ pub(crate) fn removed_disk(node: NodeId, disk: Incarnation) -> String {
     )
 }
 
+/// Returns whether a rejection says that `node` was removed from the cluster. The handshake and the identity file give a
+/// removal and an outdated copy the same code, so only the message distinguishes them.
+#[must_use]
+pub fn reports_removal(message: &str, node: NodeId) -> bool {
+    message.contains(&format!("broker {node} was removed from the cluster"))
+}
+
 fn other_disk(node: NodeId, known: Incarnation, found: Incarnation) -> String {
     format!(
         "the data directory of broker {node} was emptied or swapped (its id is {found} instead of {known}). \
@@ -456,6 +463,16 @@ mod tests {
         let welcome = Welcome { feature_level_max: 1, ..two.welcome(6) };
         assert!(one.check_welcome(NodeId(2), &welcome).unwrap_err().contains(told));
         one.check_hello(&two.hello(NodeId(1))).unwrap();
+    }
+
+    #[test]
+    fn a_removal_is_distinguished_from_other_rejections() {
+        let (node, incarnation) = (NodeId(4), Incarnation(1));
+        let of_controller = raftline_shard::types::ControllerError::DiskRemoved { node, incarnation };
+        assert!(reports_removal(&removed_disk(node, incarnation), node));
+        assert!(reports_removal(&of_controller.to_string(), node));
+        assert!(!reports_removal(&removed_disk(NodeId(14), incarnation), node));
+        assert!(!reports_removal(&old_copy(node, Rollback::Started { known: 2, found: 1 }), node));
     }
 
     #[test]

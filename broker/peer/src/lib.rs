@@ -52,6 +52,7 @@ use tokio_util::sync::CancellationToken;
 pub use accept::PeerProof;
 pub use accept::PeerService;
 pub use dial::error_chain;
+pub use handshake::reports_removal;
 pub use outbox::Outbox;
 pub use wire::FIRST_BYTE;
 
@@ -218,6 +219,12 @@ impl Peers {
     pub fn stopped_peers(&self) -> BTreeSet<NodeId> {
         let known = self.shared.known.all();
         known.iter().filter(|(_, peer)| peer.state.lock().process_gone).map(|(node, _)| *node).collect()
+    }
+
+    /// Returns whether any peer has accepted this node's handshake since the process started.
+    #[must_use]
+    pub fn was_accepted(&self) -> bool {
+        self.shared.was_accepted.load(Ordering::Acquire)
     }
 
     /// Waits until the cluster has rejected this node, and returns the peer's message.

@@ -17,6 +17,7 @@ pub struct Holder {
     pub not_after: Timestamp,
     /// The URIs among the subject alternative names.
     uris: Vec<String>,
+    dns_names: Vec<String>,
 }
 
 impl Holder {
@@ -27,13 +28,23 @@ impl Holder {
         let fields = certificate.tbs_certificate();
         let alternatives =
             fields.get_extension::<SubjectAltName>().ok()?.into_iter().flat_map(|(_, names)| names.0);
-        let uris = alternatives.filter_map(|name| match name {
-            GeneralName::UniformResourceIdentifier(uri) => Some(uri.to_string()),
-            _ => None,
-        });
+        let (mut uris, mut dns_names) = (Vec::new(), Vec::new());
+        for name in alternatives {
+            match name {
+                GeneralName::UniformResourceIdentifier(uri) => uris.push(uri.to_string()),
+                GeneralName::DnsName(name) => dns_names.push(name.to_string()),
+                _ => {}
+            }
+        }
         let not_after =
             Timestamp(fields.validity().not_after.to_unix_duration().as_millis().try_into().ok()?);
-        Some(Self { subject: distinguished_name(fields.subject())?, not_after, uris: uris.collect() })
+        Some(Self { subject: distinguished_name(fields.subject())?, not_after, uris, dns_names })
+    }
+
+    /// Returns the DNS names among the subject alternative names, as written.
+    #[must_use]
+    pub fn dns_names(&self) -> &[String] {
+        &self.dns_names
     }
 
     /// Returns the broker of `cluster` that the certificate names with a [`node_uri`], if it names exactly one.

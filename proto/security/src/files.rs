@@ -163,14 +163,31 @@ fn read_private(path: &Path) -> Result<Vec<u8>, FileError> {
     let is_lent = found.uid() == 0 && !rustix::process::geteuid().is_root();
     let forbidden = if is_lent { 0o026 } else { 0o066 };
     if found.is_file() && found.mode() & forbidden != 0 {
-        let mode = found.mode() & 0o777;
-        let reason = format!(
-            "other users can read or change this secret file (mode {mode:o}): run chmod 600 {}",
-            path.display()
-        );
-        return Err(FileError::new(path, reason));
+        let is_read_only = rustix::fs::fstatvfs(&file)
+            .is_ok_and(|mount| mount.f_flag.contains(rustix::fs::StatVfsMountFlags::RDONLY));
+        if !(is_read_only && is_in_kubernetes_volume(path)) {
+            let mode = found.mode() & 0o777;
+            let mounted = ". The file is mounted read-only, so change the mode at its source";
+            let reason = format!(
+                "other users can read or change this secret file (mode {mode:o}): run chmod 600 {}{}",
+                path.display(),
+                if is_read_only { mounted } else { "" }
+            );
+            return Err(FileError::new(path, reason));
+        }
     }
     read_opened(path, &file)
+}
+
+/// Recognises the layout of a mounted Kubernetes Secret: every file is a link into the directory that `..data` points to.
+/// Such files have mode 644 by default, but only the pod's own containers can reach them.
+fn is_in_kubernetes_volume(path: &Path) -> bool {
+    let Ok(real) = path.canonicalize() else { return false };
+    // Any version counts, because the kubelet may point `..data` to a new one at this moment.
+    real.ancestors().any(|version| {
+        version.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b".."))
+            && version.with_file_name("..data").is_symlink()
+    })
 }
 
 fn open(path: &Path) -> Result<File, FileError> {
@@ -202,6 +219,21 @@ mod tests {
             std::fs::set_permissions(&file, PermissionsExt::from_mode(mode)).unwrap();
             assert!(read_secret(file.path()).unwrap_err().reason.contains("chmod 600"), "{mode:o}");
         }
+    }
+
+    #[test]
+    fn a_kubernetes_volume_is_recognised_but_must_be_read_only() {
+        let volume = tempfile::tempdir().unwrap();
+        let path = |name| volume.path().join(name);
+        std::fs::create_dir(path("..2026_01_01")).unwrap();
+        for file in ["..2026_01_01/key", "plain"] {
+            std::fs::write(path(file), "secret").unwrap();
+            std::fs::set_permissions(path(file), PermissionsExt::from_mode(0o644)).unwrap();
+        }
+        std::os::unix::fs::symlink("..2026_01_01", path("..data")).unwrap();
+        std::os::unix::fs::symlink("..data/key", path("key")).unwrap();
+        assert!(is_in_kubernetes_volume(&path("key")) && !is_in_kubernetes_volume(&path("plain")));
+        assert!(read_secret(&path("key")).unwrap_err().reason.contains("chmod 600"));
     }
 
     fn saved(bytes: impl AsRef<[u8]>) -> tempfile::NamedTempFile {

@@ -80,6 +80,11 @@ pub fn find_broker(metadata: &ClusterMetadata, node: u32) -> anyhow::Result<&Bro
     })
 }
 
+/// Moves a fair share of the replicas to a broker, and returns the number of partitions moved.
+pub(super) async fn fill(admin: &Admin, metadata: &ClusterMetadata, node: u32) -> anyhow::Result<usize> {
+    Ok(perform_moves(admin, Layout::of(metadata).plan_add(node), false).await?.len())
+}
+
 /// Moves all replicas off a broker, and returns the number of partitions moved.
 ///
 /// # Errors

@@ -2,7 +2,7 @@
 //! affected.
 
 use super::peer_tls::{PeerCredentials, PeerProtocol};
-use super::{LastReloadError, PeerTls, TlsFiles};
+use super::{CertifiedPeer, LastReloadError, PeerName, PeerTls, SecurityConfig, TlsFiles};
 use crate::limits::{CERTIFICATE_WARNING_DAYS, FILES_READ_EVERY};
 use arc_swap::ArcSwap;
 use raftline_proto::ids::NodeId;
@@ -24,6 +24,7 @@ use tokio::signal::unix::Signal;
 pub struct Certificates {
     files: TlsFiles,
     pub(super) peers: PeerTls,
+    pub(super) peer_name: Option<PeerName>,
     pub(super) cluster: String,
     node: NodeId,
     pub(super) loaded: ArcSwap<LoadedFiles>,
@@ -53,14 +54,17 @@ pub(super) struct LoadedFiles {
 impl Certificates {
     pub(super) fn load(
         files: TlsFiles,
-        peers: PeerTls,
+        config: &SecurityConfig,
         cluster: &str,
         node: NodeId,
     ) -> Result<Self, FileError> {
-        let loaded = ArcSwap::from_pointee(LoadedFiles::read(&files, peers, cluster, node)?);
+        let (peers, peer_name) = (config.peers, config.peer_name.clone());
+        let loaded =
+            ArcSwap::from_pointee(LoadedFiles::read(&files, peers, peer_name.as_ref(), cluster, node)?);
         Ok(Self {
             files,
             peers,
+            peer_name,
             cluster: cluster.to_owned(),
             node,
             loaded,
@@ -127,7 +131,8 @@ impl Certificates {
     }
 
     fn reload(&self) {
-        let read = LoadedFiles::read(&self.files, self.peers, &self.cluster, self.node).map(|loaded| {
+        let name = self.peer_name.as_ref();
+        let read = LoadedFiles::read(&self.files, self.peers, name, &self.cluster, self.node).map(|loaded| {
             self.loaded.store(Arc::new(loaded));
             tracing::info!("certificates reloaded");
         });
@@ -138,7 +143,13 @@ impl Certificates {
 }
 
 impl LoadedFiles {
-    fn read(files: &TlsFiles, peers: PeerTls, cluster: &str, node: NodeId) -> Result<Self, FileError> {
+    fn read(
+        files: &TlsFiles,
+        peers: PeerTls,
+        name: Option<&PeerName>,
+        cluster: &str,
+        node: NodeId,
+    ) -> Result<Self, FileError> {
         use ClientCertificate::{Asked, NotAsked, Required};
         let digest = digest(files);
         let own = Arc::new(files::read_key_pair(&files.server.0, &files.server.1)?);
@@ -155,15 +166,10 @@ impl LoadedFiles {
         let mut loaded = Self { digest, for_clients, for_peers: None, to_peers: None, expiries: Vec::new() };
         if let Some(authorities) = files.authorities.as_deref().filter(|_| peers != PeerTls::Plaintext) {
             let own = Arc::new(files::read_key_pair(&files.peer.0, &files.peer.1)?);
-            if Holder::of(&own.cert[0]).and_then(|holder| holder.node(cluster)) != Some(node) {
-                let reason = format!(
-                    "other brokers would not accept this certificate as broker {node}, because it lacks the \
-                     subject alternative name URI:{uri}. Reissue it with: openssl x509 -req -in node.csr -CA \
-                     ca.pem -CAkey ca.key -days 365 -extfile <(echo subjectAltName=DNS:HOST,URI:{uri}) -out \
-                     node.pem",
-                    uri = node_uri(cluster, node)
-                );
-                return Err(FileError::new(&files.peer.0, reason));
+            let certified =
+                Holder::of(&own.cert[0]).and_then(|holder| CertifiedPeer::of(&holder, cluster, name));
+            if !certified.is_some_and(|certified| certified.may_be(node)) {
+                return Err(FileError::new(&files.peer.0, unidentified_reason(name, cluster, node)));
             }
             loaded.for_peers = Some(server_config(&own, Some(authorities), Asked)?);
             loaded.to_peers =
@@ -178,6 +184,24 @@ impl LoadedFiles {
         }
         Ok(loaded)
     }
+}
+
+/// Explains why this broker's own certificate does not identify it.
+fn unidentified_reason(name: Option<&PeerName>, cluster: &str, node: NodeId) -> String {
+    let cause = match name {
+        Some(name) => format!(
+            "it must have the subject alternative name DNS:{}, and no other broker's name. Reissue it, or correct \
+             --peer-tls-name. For a certificate that all brokers share, give that option a name without {{id}}",
+            name.of_node(node)
+        ),
+        None => format!(
+            "it lacks the subject alternative name URI:{uri}. Set --peer-tls-name to identify brokers by DNS \
+             name, or reissue it with: openssl x509 -req -in node.csr -CA ca.pem -CAkey ca.key -days 365 \
+             -extfile <(echo subjectAltName=DNS:HOST,URI:{uri}) -out node.pem",
+            uri = node_uri(cluster, node)
+        ),
+    };
+    format!("other brokers would not accept this certificate as broker {node}, because {cause}")
 }
 
 fn server_config(

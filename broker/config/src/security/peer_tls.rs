@@ -1,7 +1,7 @@
 //! Connects to other brokers, over mutual TLS if configured. A broker is identified by the node id in its certificate,
 //! because its address may change.
 
-use super::{Certificates, PeerTls};
+use super::{Certificates, CertifiedPeer, PeerName, PeerTls};
 use hyper_util::rt::TokioIo;
 use raftline_proto::ids::NodeId;
 use raftline_security::certificate::Holder;
@@ -92,7 +92,8 @@ fn client_config(
 ) -> Arc<ClientConfig> {
     let credentials = certificates.loaded.load().to_peers.clone();
     let PeerCredentials { own, trusted } = credentials.expect("peer-tls is not taken without tls-ca");
-    let verifier = NodeVerifier { trusted, cluster: certificates.cluster.clone(), node };
+    let (cluster, name) = (certificates.cluster.clone(), certificates.peer_name.clone());
+    let verifier = NodeVerifier { trusted, cluster, name, node };
     let builder = tls::client_builder().dangerous().with_custom_certificate_verifier(Arc::new(verifier));
     let mut config = builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own)));
     config.alpn_protocols.push(protocol.name().to_vec());
@@ -104,6 +105,7 @@ fn client_config(
 struct NodeVerifier {
     trusted: Arc<TrustStore>,
     cluster: String,
+    name: Option<PeerName>,
     node: Option<NodeId>,
 }
 
@@ -117,14 +119,15 @@ impl ServerCertVerifier for NodeVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         self.trusted.verify_server_chain(shown, chain, now)?;
-        match (Holder::of(shown).and_then(|holder| holder.node(&self.cluster)), self.node) {
+        let identify = |holder| CertifiedPeer::of(&holder, &self.cluster, self.name.as_ref());
+        match (Holder::of(shown).and_then(identify), self.node) {
             (None, _) => Err(Error::General(format!(
                 "the other broker's certificate does not identify a broker of cluster `{}`",
                 self.cluster
             ))),
-            (Some(named), Some(wanted)) if named != wanted => Err(Error::General(format!(
-                "the other broker's certificate belongs to broker {named}, not to broker {wanted}"
-            ))),
+            (Some(CertifiedPeer::Node(named)), Some(wanted)) if named != wanted => Err(Error::General(
+                format!("the other broker's certificate belongs to broker {named}, not to broker {wanted}"),
+            )),
             (Some(_), _) => Ok(ServerCertVerified::assertion()),
         }
     }

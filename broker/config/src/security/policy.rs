@@ -1,5 +1,6 @@
 //! The security requirements for incoming connections. `docs/security.md` describes them for operators.
 
+use super::PeerName;
 use raftline_security::mapping::PrincipalRules;
 use raftline_security::sasl::Mechanism;
 use raftline_security::tokens::TokenRules;
@@ -14,6 +15,8 @@ pub struct SecurityConfig {
     pub grpc: ListenerSecurity,
     pub http: ListenerSecurity,
     pub peers: PeerTls,
+    /// The DNS name that identifies a broker's certificate. With `None`, only a URI does.
+    pub peer_name: Option<PeerName>,
     /// The TLS files. Set if any listener or the peers use TLS.
     pub tls: Option<TlsFiles>,
     /// The rules that map a certificate's subject to a user. With `None`, the subject is the user name.

@@ -1,0 +1,85 @@
+//! Implements `--rejoin-after-removal`: a broker that starts on the data directory of a removed broker renames that
+//! directory, and joins the cluster with an empty one.
+
+use super::{ServeError, claim, io};
+use crate::shutdown::Stop;
+use raftline_config::Config;
+use raftline_identity::{Identity, IdentityError};
+use raftline_peer::{Peers, reports_removal};
+use std::fs::File;
+use std::path::Path;
+
+/// Locks the data directory. If it belongs to a removed broker and the configuration allows it, renames it first and
+/// switches `config` to joining.
+pub(super) fn claim_or_replace(config: &mut Config) -> Result<Identity, ServeError> {
+    let claimed = claim(config);
+    let is_removed = matches!(&claimed, Err(IdentityError::OldCopy { message, .. }) if reports_removal(message, config.node));
+    let others = config.peers.iter().filter(|(node, _)| **node != config.node).map(|(_, address)| address);
+    let join: Vec<String> = others.chain(&config.join).cloned().collect();
+    // With no broker to join, an empty directory would start a second cluster.
+    if !(config.rejoins_after_removal && is_removed) || join.is_empty() {
+        return Ok(claimed?);
+    }
+    rename(&config.data_dir).map_err(|error| {
+        io(
+            "failed to rename the data directory of the removed broker. --rejoin-after-removal needs a \
+             --data-dir that is not a mount point, in a directory that the broker can write to",
+            error,
+        )
+    })?;
+    config.join = join;
+    Ok(claim(config)?)
+}
+
+/// Keeps the process alive after the cluster has removed this running broker. If it exited, its supervisor would restart
+/// it, and it would rejoin at once. Returns any other result unchanged.
+pub(super) async fn wait_if_removed(
+    ended: Result<(), ServeError>,
+    config: &Config,
+    peers: &Peers,
+    asked: &Stop,
+) -> Result<(), ServeError> {
+    // A broker that no peer has accepted was removed before this start, so it should restart and rejoin.
+    if removal_message(&ended, config).is_none() || !peers.was_accepted() {
+        return ended;
+    }
+    tracing::warn!(
+        "this broker was removed from the cluster, and waits to be stopped. At its next start, it joins the \
+         cluster again with an empty data directory"
+    );
+    asked.graceful.cancelled().await;
+    Ok(())
+}
+
+/// Records a removal in the data directory, where the next start looks for it. The controller's response can report the
+/// removal before the transport has recorded it.
+pub(super) fn record_removal(ended: &Result<(), ServeError>, config: &Config, identity: &Identity) {
+    if let Some(Err(error)) = removal_message(ended, config).map(|message| identity.mark_refused(message)) {
+        tracing::warn!(%error, "failed to record this broker's removal in its data directory, so it needs \
+            one more restart to rejoin");
+    }
+}
+
+fn removal_message<'a>(ended: &'a Result<(), ServeError>, config: &Config) -> Option<&'a str> {
+    let Err(ServeError::Rejected(message)) = ended else { return None };
+    (config.rejoins_after_removal && reports_removal(message, config.node)).then_some(message)
+}
+
+/// Renames the directory instead of deleting it: after `raftline cluster replace`, it may hold the last copy of records.
+fn rename(directory: &Path) -> std::io::Result<()> {
+    // Renaming a symbolic link would move the new directory to another disk.
+    let directory = directory.canonicalize()?;
+    let disk = Identity::incarnation_of(&directory).ok_or(std::io::ErrorKind::NotFound)?;
+    let renamed = directory.with_added_extension(format!("removed-{disk}"));
+    let permissions = directory.metadata()?.permissions();
+    std::fs::rename(&directory, &renamed)?;
+    std::fs::create_dir(&directory)?;
+    std::fs::set_permissions(&directory, permissions)?;
+    File::open(directory.join(".."))?.sync_all()?;
+    tracing::warn!(
+        renamed = %renamed.display(),
+        "this broker was removed from the cluster, and joins again with an empty data directory. Its old \
+         directory was renamed: delete it when you no longer need it"
+    );
+    Ok(())
+}
