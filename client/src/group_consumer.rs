@@ -9,6 +9,7 @@
 mod acknowledger;
 mod membership;
 mod pending_rebalance;
+mod topics;
 mod transactional;
 
 pub use acknowledger::Acknowledger;

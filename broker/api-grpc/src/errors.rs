@@ -58,7 +58,7 @@ macro_rules! refusable {
 refusable!(AdminReply DescribeConsumerGroupReply ConsumerGroupHeartbeatReply CommitOffsetsReply FetchOffsetsReply DeleteOffsetsReply);
 refusable!(RegisterSchemaReply CheckSchemaReply GetSchemaReply ListSubjectsReply DeleteSchemaReply DescribeSubjectReply);
 refusable!(ListUsersReply ListAclsReply TestAclReply ListQuotasReply DeleteRecordsReply HoldHeartbeatReply);
-refusable!(TransactionReply ListTransactionsReply DescribeTransactionReply DescribeProducersReply);
+refusable!(TransactionReply ListTransactionsReply DescribeTransactionReply DescribeProducersReply LogLevelReply);
 refusable!(ListOffsetReply InitProducerReply CreateTopicReply DescribeTopicReply FinalizeUpgradeReply ListConsumerGroupsReply TraceProduceReply);
 
 /// Converts an ACL denial to the value for a reply's `error` field.

@@ -10,6 +10,7 @@ mod access;
 mod admin;
 mod consistency;
 mod deletion;
+mod diagnostics;
 pub(crate) mod errors;
 pub mod etcd;
 mod fetch;

@@ -33,6 +33,9 @@ pub const METADATA_TOPICS_MAX: usize = 1000;
 /// The maximum replicas described in one status response.
 pub const STATUS_GROUPS_MAX: usize = 10_000;
 
+/// The most connections in a ListClients reply, which keeps the reply below the message size limit.
+pub const LISTED_CLIENTS_MAX: usize = 10_000;
+
 /// The longest that the coordinator may delay its response to a consumer group heartbeat. It is below
 /// `FORWARD_TIMEOUT`, because the heartbeat may have been forwarded to a coordinator on another broker.
 pub const HEARTBEAT_HOLD_MAX: Duration = Duration::from_secs(5);

@@ -288,7 +288,7 @@ const SMALL_MESSAGES: [&str; 5] =
 
 /// The methods of `api.proto` and of gRPC's health and reflection services, each with its kind of work and required
 /// permission.
-const METHODS: [(&str, Work, RequiredPermission); 61] = [
+const METHODS: [(&str, Work, RequiredPermission); 64] = [
     ("Produce", Work::Produce, ByName),
     ("TraceProduce", Work::Produce, ByName),
     ("Fetch", Work::Fetch, ByName),
@@ -307,6 +307,10 @@ const METHODS: [(&str, Work, RequiredPermission); 61] = [
     ("ReadMetrics", Work::Describe, OnCluster(Describe)),
     // Needs `Alter` because the log reveals users, addresses and every topic name.
     ("ReadDiagnostics", Work::Describe, OnCluster(Alter)),
+    // Reveals users and addresses too.
+    ("ListClients", Work::Describe, OnCluster(Alter)),
+    ("GetLogLevel", Work::Describe, OnCluster(DescribeConfigs)),
+    ("SetLogLevel", Work::Alter, OnCluster(AlterConfigs)),
     ("Transfer", Work::Alter, OnCluster(Alter)),
     ("TrustClock", Work::Alter, OnCluster(Alter)),
     ("FinalizeUpgrade", Work::Alter, OnCluster(Alter)),

@@ -6,7 +6,7 @@ use crate::message_reader::ReaderExtension;
 use crate::middleware::{self, context};
 use crate::permissions::RequiresPermissions;
 use crate::{
-    ReplyStream, access, admin, deletion, fetch, groups, metadata, produce, schemas, status,
+    ReplyStream, access, admin, deletion, diagnostics, fetch, groups, metadata, produce, schemas, status,
     transaction_admin, transactions,
 };
 use raftline_peer::forwarding::{CLIENT_HOST, FORWARDED_HEADER};
@@ -189,6 +189,27 @@ impl pb::broker_server::Broker for BrokerService {
             config: self.0.settings.listing(),
             log: raftline_config::logging::recent(),
         }))
+    }
+
+    async fn list_clients(
+        &self,
+        _: Request<pb::ListClientsRequest>,
+    ) -> Result<Response<pb::ListClientsReply>, Status> {
+        Ok(Response::new(diagnostics::list_clients(&self.0)))
+    }
+
+    async fn get_log_level(
+        &self,
+        _: Request<pb::GetLogLevelRequest>,
+    ) -> Result<Response<pb::LogLevelReply>, Status> {
+        Ok(respond_with_result(diagnostics::log_level()))
+    }
+
+    async fn set_log_level(
+        &self,
+        request: Request<pb::SetLogLevelRequest>,
+    ) -> Result<Response<pb::LogLevelReply>, Status> {
+        Ok(respond_with_result(diagnostics::set_log_level(&self.0, request.into_inner()).await))
     }
 
     async fn transfer(

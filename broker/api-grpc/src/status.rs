@@ -33,9 +33,11 @@ pub(crate) async fn node_status(broker: &Broker, request: NodeStatusRequest) -> 
         request.groups.into_iter().map(GroupId).filter(|group| names.contains_key(group)).collect()
     };
     groups.truncate(limits::STATUS_GROUPS_MAX);
-    let reports = groups.iter().zip(broker.replicas.reports(&groups).await);
+    let reports = groups.iter().zip(broker.replicas.reports_with_sizes(&groups).await);
     let replicas = reports
-        .filter_map(|(group, report)| Some(replica(broker, *group, names.get(group)?, report)))
+        .filter_map(|(group, (report, log_bytes))| {
+            Some(ReplicaStatus { log_bytes, ..replica(broker, *group, names.get(group)?, report) })
+        })
         .collect();
     let not_safe_to_stop = match request.without_safe_to_stop {
         true => vec![

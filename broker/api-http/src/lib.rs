@@ -248,6 +248,7 @@ async fn handle_request(asked: Endpoint, mut request: Request, next: Next) -> Re
     if let Some(session) = &session {
         (context.principal, context.expires) = (Arc::clone(&session.login.principal), session.login.expires);
         visitor.trusted.cancel();
+        visitor.activity.note_request(&context);
     }
     let mut context = Arc::new(context);
     let Ok(admitted) = broker.admission.admit_after_throttle(&mut context).await else {

@@ -392,6 +392,7 @@ impl ConnectionReader {
                 .map(|client_timeout| arrived + client_timeout.max(limits::LEADER_WAIT_MIN)),
             throttled: Duration::ZERO,
         };
+        self.session.identity.activity.note_request(&context);
         tracing::trace!(?context, correlation_id = header.correlation_id, "Kafka request");
         let correlation_id = header.correlation_id;
         Call {

@@ -24,7 +24,7 @@ use std::sync::Arc;
 
 pub(crate) struct SaslSession {
     broker: Arc<Broker>,
-    identity: Arc<ClientIdentity>,
+    pub(crate) identity: Arc<ClientIdentity>,
     /// The client's authenticated identity and its expiry.
     pub(crate) client: RequestContext,
     state: SaslState,

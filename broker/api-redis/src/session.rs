@@ -96,6 +96,7 @@ impl Session {
 
     /// Executes the pipeline, and queues its replies.
     pub async fn flush(&mut self) -> Result<(), Closed> {
+        self.identity.activity.note_request(&self.context);
         self.execute(0).await.map(drop)
     }
 

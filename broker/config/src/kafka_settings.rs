@@ -38,8 +38,11 @@ impl Reader<'_> {
         Ok(TopicConfigDefaults {
             retention_ms: self.optional(
                 "default-retention-ms",
-                "milliseconds, or -1 for no limit",
-                |text| text.parse().ok().filter(|ms: &i64| *ms >= -1),
+                "milliseconds, a duration such as 7d, or -1 for no limit",
+                |text| {
+                    let with_unit = || super::units::millis(text)?.try_into().ok();
+                    text.parse().ok().or_else(with_unit).filter(|ms: &i64| *ms >= -1)
+                },
             )?,
             retention_bytes: self.optional(
                 "default-retention-bytes",

@@ -15,6 +15,7 @@ mod table_options;
 mod template;
 #[cfg(test)]
 mod tests;
+pub mod units;
 
 use crate::security::SecurityConfig;
 use raftline_identity::CopyPolicy;
@@ -26,6 +27,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
+use units::{option_number, size};
 
 pub use kafka_settings::TopicConfigDefaults;
 pub use keys::{Arity, KEYS, Key};
@@ -367,7 +369,8 @@ impl Reader<'_> {
     }
 
     fn number<T: TryFrom<u64>>(&self, key: &'static str, min: u64, max: u64) -> Result<T, ConfigError> {
-        self.required(key, &format!("a whole number from {min} to {max}"), |text| ranged(text, min, max))
+        let expected = format!("a whole number from {min} to {max}");
+        self.required(key, &expected, |text| option_number(key, text, min, max))
     }
 
     fn number_or<T: TryFrom<u64>>(
@@ -378,7 +381,7 @@ impl Reader<'_> {
         otherwise: u64,
     ) -> Result<T, ConfigError> {
         let expected = format!("a whole number from {min} to {max}");
-        let parsed = self.optional(key, &expected, |text| ranged(text, min, max))?;
+        let parsed = self.optional(key, &expected, |text| option_number(key, text, min, max))?;
         parsed.map_or_else(
             || T::try_from(otherwise.clamp(min, max)).map_err(|_| self.invalid(key, &expected)),
             Ok,
@@ -544,20 +547,6 @@ fn ranged<T: TryFrom<u64>>(text: &str, min: u64, max: u64) -> Option<T> {
         return None;
     }
     T::try_from(number).ok()
-}
-
-/// Parses a size in bytes, with an optional binary suffix.
-fn size(text: &str) -> Option<u64> {
-    let digits = text.trim_end_matches(|c: char| !c.is_ascii_digit());
-    let unit = match text[digits.len()..].trim().to_ascii_lowercase().as_str() {
-        "" | "b" => 1,
-        "kib" | "k" => 1 << 10,
-        "mib" | "m" => 1 << 20,
-        "gib" | "g" => 1 << 30,
-        "tib" | "t" => 1_u64 << 40,
-        _ => return None,
-    };
-    digits.parse::<u64>().ok()?.checked_mul(unit)
 }
 
 /// Validates `HOST:PORT`, where an IPv6 host is in brackets.

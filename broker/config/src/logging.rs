@@ -1,8 +1,11 @@
 //! Structured logging to stderr, as text or JSON.
 
+mod level;
 #[cfg(feature = "otlp")]
 mod otlp;
 mod targets;
+
+pub use level::{LogLevel, LogLevelError, level, set_level};
 
 use crate::{Config, LogFormat};
 use parking_lot::Mutex;
@@ -12,7 +15,7 @@ use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::fmt::time::SystemTime;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
-use tracing_subscriber::{Layer, Registry};
+use tracing_subscriber::{Layer, Registry, reload};
 
 /// Parses a log filter: comma-separated levels and `module=level` parts. Returns `None` if it is invalid.
 ///
@@ -44,11 +47,13 @@ static RECENT: Mutex<VecDeque<u8>> = Mutex::new(VecDeque::new());
 /// Starts logging for the process. Later calls, as in tests and tools, do nothing. Spans are exported on the caller's
 /// runtime.
 pub fn start(config: &Config) {
-    let mut filter =
-        filter(&config.log_level).unwrap_or_else(|| Targets::new().with_default(LevelFilter::INFO));
-    if config.otlp_endpoint.is_some() {
-        filter = filter.with_target(SPAN_TARGET, LevelFilter::INFO);
-    }
+    let exports_spans = config.otlp_endpoint.is_some();
+    let with_spans = move |filter: Targets| match exports_spans {
+        true => filter.with_target(SPAN_TARGET, LevelFilter::INFO),
+        false => filter,
+    };
+    let filter = filter(&config.log_level).unwrap_or_else(|| Targets::new().with_default(LevelFilter::INFO));
+    let (filter, handle) = reload::Layer::new(with_spans(filter));
     let lines = tracing_subscriber::fmt::layer()
         .with_timer(SystemTime)
         .with_writer(|| LogWriter)
@@ -62,7 +67,10 @@ pub fn start(config: &Config) {
     let subscriber = Registry::default().with(lines);
     #[cfg(feature = "otlp")]
     let subscriber = subscriber.with(otlp::layer(config));
-    drop(subscriber.with(filter).try_init());
+    if subscriber.with(filter).try_init().is_ok() {
+        // A reload fails only after the subscriber is dropped, and the global one never is.
+        level::install(&config.log_level, move |filter| drop(handle.reload(with_spans(filter))));
+    }
 }
 
 /// Returns the span's OpenTelemetry trace id, or a random id if spans are not exported.

@@ -6,10 +6,12 @@ use raftline_config::security::{AclMode, ListenerSecurity, PeerProtocol, Securit
 use raftline_peer::PeerProof;
 use raftline_security::Secret;
 use raftline_security::sasl::Evidence;
+use raftline_services::admission::clients::ClientActivity;
 use raftline_services::admission::logins::{Login, LoginError};
 use raftline_services::admission::permissions::RequiredPermission;
 use raftline_services::broker::Broker;
 use raftline_services::request::{BROKERS, RequestContext};
+use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
 /// The identity of one connection's client, and the authentication that its listener requires.
@@ -27,6 +29,8 @@ pub struct ClientIdentity {
     /// A cancellation token used as a signal. It is cancelled once the client has authenticated as the listener
     /// requires.
     pub trusted: CancellationToken,
+    /// The connection's entry in the broker's list of connected clients.
+    pub activity: Arc<ClientActivity>,
     is_certified: bool,
     /// The last accepted `Authorization` header, and the login that it produced.
     last: Mutex<Option<(Secret, Login)>>,
@@ -43,6 +47,7 @@ impl ClientIdentity {
             peer_protocol: None,
             peer: PeerProof::Missing,
             trusted,
+            activity: Arc::default(),
             is_certified: false,
             last,
         }
@@ -129,6 +134,7 @@ impl ClientIdentity {
             // Wait, so that the request is not checked against ACLs that changed while this broker was down.
             broker.view.current().await;
         }
+        self.activity.note_request(request);
         Ok(())
     }
 

@@ -11,6 +11,7 @@ use raftline_security::certificate::Holder;
 use raftline_security::rustls::server::Acceptor;
 use raftline_security::tls::{Duplex, read_ahead, without_prefix};
 use raftline_security::tokio_rustls::LazyConfigAcceptor;
+use raftline_services::admission::clients::ClientListing;
 use raftline_services::admission::connections::{ConnectionPermit, CountFrom};
 use raftline_services::broker::Broker;
 use raftline_services::request::{ETCD, GRPC, HTTP, REDIS, RequestContext};
@@ -31,6 +32,8 @@ pub struct SecuredConnection {
     /// The count of bytes that were read from the socket but that no request handler has consumed yet. Present only if
     /// the connection speaks gRPC.
     read_ahead: Option<Arc<ReadAhead>>,
+    /// Absent for a connection between brokers.
+    _listing: Option<ClientListing>,
 }
 
 /// The state of a gRPC connection that is shared with each request on that connection.
@@ -116,7 +119,10 @@ impl<'a> ConnectionSetup<'a> {
         self.identity.decide_trust(&broker.security.config);
         let is_grpc = speaks_grpc(&self.identity.client.listener) && self.identity.peer_protocol.is_none();
         let read_ahead = is_grpc.then(|| ReadAhead::new(Arc::clone(&broker.budgets.read_ahead)));
-        Some(SecuredConnection { identity: Arc::new(self.identity), stream, permit: self.permit, read_ahead })
+        let identity = Arc::new(self.identity);
+        let list = || broker.admission.list_client(&identity.client, identity.has_tls, &identity.activity);
+        let _listing = identity.peer_protocol.is_none().then(list);
+        Some(SecuredConnection { identity, stream, permit: self.permit, read_ahead, _listing })
     }
 
     fn has_peers(&self) -> bool {
@@ -269,7 +275,7 @@ impl AsyncRead for SecuredConnection {
         context: &mut Context<'_>,
         into: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let Self { identity: visitor, stream, permit, read_ahead } = &mut *self;
+        let Self { identity: visitor, stream, permit, read_ahead, .. } = &mut *self;
         if let Some(permit) = permit
             && permit.is_deferred()
             && visitor.trusted.is_cancelled()
@@ -281,6 +287,7 @@ impl AsyncRead for SecuredConnection {
         }
         let before = into.filled().len();
         let read = ready!(Pin::new(stream).poll_read(context, into));
+        visitor.activity.count_received(into.filled().len() - before);
         if let Some(read_ahead) = read_ahead {
             read_ahead.received(into.filled().len() - before);
         }
@@ -299,7 +306,9 @@ impl AsyncWrite for SecuredConnection {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(context, bytes)
+        let written = ready!(Pin::new(&mut self.stream).poll_write(context, bytes))?;
+        self.identity.activity.count_sent(written);
+        Poll::Ready(Ok(written))
     }
 
     fn poll_write_vectored(
@@ -307,7 +316,9 @@ impl AsyncWrite for SecuredConnection {
         context: &mut Context<'_>,
         parts: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(context, parts)
+        let written = ready!(Pin::new(&mut self.stream).poll_write_vectored(context, parts))?;
+        self.identity.activity.count_sent(written);
+        Poll::Ready(Ok(written))
     }
 
     fn is_write_vectored(&self) -> bool {

@@ -3,6 +3,7 @@
 //! | step | methods of [`Admission`] | module |
 //! | --- | --- | --- |
 //! | Limit connections | `admit_connection`, `admit_unauthenticated` | `connections` |
+//! | List connections | `list_client`, `connected_clients` | `clients` |
 //! | Authenticate | `sasl_step`, `log_in` | `logins`, `backoff` |
 //! | Reserve memory | `reserve_memory` | `receive_memory` |
 //! | Admit and time the request | `admit`, `admit_after_throttle` | this one, `gate`, `request_metrics` |
@@ -13,6 +14,7 @@
 //! ACLs are a separate step because Kafka's protocol allows or denies each topic of a request separately.
 
 mod backoff;
+pub mod clients;
 pub mod connections;
 pub mod gate;
 pub mod logins;
@@ -52,6 +54,7 @@ pub struct Admission {
     /// An optional hook that sees every request and can deny it. Only a program that embeds the broker installs one.
     gate: Option<Arc<dyn Gate>>,
     decisions: permissions::DecisionCache,
+    clients: Arc<clients::ClientList>,
     pub(crate) logins: logins::Logins,
     pub(crate) quotas: quotas::Quotas,
     pub(crate) connections: Arc<connections::ConnectionCounts>,
@@ -75,6 +78,7 @@ impl Admission {
             audit: Arc::clone(audit),
             gate,
             decisions: <_>::default(),
+            clients: Arc::default(),
             logins: <_>::default(),
             quotas: <_>::default(),
             connections: Arc::default(),

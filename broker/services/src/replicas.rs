@@ -76,11 +76,22 @@ impl ReplicaQueries {
     /// Returns the states of many replicas, in order. The queries are submitted in batches, so that they wait in a busy
     /// shard's event queue together instead of one after another.
     pub async fn reports(&self, groups: &[GroupId]) -> Vec<ReplicaReport> {
+        self.reports_with_sizes(groups).await.into_iter().map(|(report, _)| report).collect()
+    }
+
+    /// Returns the same states as [`Self::reports`], each with the size of the log in bytes if the replica is running.
+    pub async fn reports_with_sizes(&self, groups: &[GroupId]) -> Vec<(ReplicaReport, Option<u64>)> {
         let mut reports = Vec::with_capacity(groups.len());
         for some in groups.chunks(QUERIES_AT_ONCE) {
-            let replies =
-                self.shards.ask_each(some, |request, group| Event::Describe { request, group }).await;
-            reports.extend(replies.into_iter().map(|reply| self.report_of(reply)));
+            for reply in self.shards.ask_each(some, |request, group| Event::Describe { request, group }).await
+            {
+                let size = if let Ok(OutReply::Described { log_bytes, .. }) = &reply {
+                    Some(*log_bytes)
+                } else {
+                    None
+                };
+                reports.push((self.report_of(reply), size));
+            }
         }
         reports
     }

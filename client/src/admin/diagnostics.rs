@@ -1,8 +1,8 @@
-//! Admin requests for diagnosis: a broker's metrics and log, and the trace of one produced record.
+//! Admin requests for diagnosis: a broker's metrics, log and clients, and the trace of one produced record.
 
 use super::{Admin, Recipient};
 use crate::clock;
-use crate::descriptions::{Diagnostics, ProduceTrace};
+use crate::descriptions::{ClientConnections, Diagnostics, LogLevel, ProduceTrace};
 use crate::error::{AdminError, ErrorCode, Refusal};
 use crate::partitioner::partition_of_key;
 use crate::producer::OpenBatch;
@@ -10,6 +10,7 @@ use crate::record::Record;
 use crate::wire::{Compression, Convert};
 use raftline_proto::api;
 use raftline_proto::ids::{NodeId, PartitionIndex};
+use std::time::Duration;
 
 impl Admin {
     /// Returns a broker's metrics in the Prometheus text format. The request is not retried.
@@ -33,6 +34,47 @@ impl Admin {
         })
         .await
         .map(Convert::convert)
+    }
+
+    /// Returns the client connections of all of a broker's listeners. The request is not retried.
+    ///
+    /// # Errors
+    /// The node does not answer, or this client may not alter the cluster.
+    pub async fn node_clients(&self, node: NodeId) -> Result<ClientConnections, AdminError> {
+        self.request_once(node, |mut stub| async move { stub.list_clients(api::ListClientsRequest {}).await })
+            .await
+            .map(Convert::convert)
+    }
+
+    /// Returns a broker's log level. The request is not retried.
+    ///
+    /// # Errors
+    /// The node does not answer, or this client may not describe the cluster's configs.
+    pub async fn log_level(&self, node: NodeId) -> Result<LogLevel, AdminError> {
+        let asked = self.request_once(node, |mut stub| async move {
+            stub.get_log_level(api::GetLogLevelRequest {}).await
+        });
+        accepted_level(asked.await?)
+    }
+
+    /// Changes a broker's log level, or restores the configured one if `level` is `None`. The change ends after
+    /// `duration`, or when the broker restarts. The request is not retried.
+    ///
+    /// # Errors
+    /// The level is invalid, the node does not answer, or this client may not alter the cluster's configs.
+    pub async fn set_log_level(
+        &self,
+        node: NodeId,
+        level: Option<&str>,
+        duration: Option<Duration>,
+    ) -> Result<LogLevel, AdminError> {
+        let request = api::SetLogLevelRequest {
+            level: level.map(str::to_owned),
+            duration_ms: duration.map(|duration| duration.as_millis().try_into().unwrap_or(u64::MAX)),
+        };
+        accepted_level(
+            self.request_once(node, |mut stub| async move { stub.set_log_level(request).await }).await?,
+        )
     }
 
     /// **Writes the record**, and returns its location and a latency breakdown. A record without a partition or key goes to
@@ -64,5 +106,12 @@ impl Admin {
         })
         .await
         .map(|trace| (partition, trace.convert()))
+    }
+}
+
+fn accepted_level(mut reply: api::LogLevelReply) -> Result<LogLevel, AdminError> {
+    match reply.error.take() {
+        Some(error) => Err(AdminError::Refused(error.convert())),
+        None => Ok(reply.convert()),
     }
 }

@@ -158,6 +158,8 @@ received! {
         last_stable_offset: Option<u64>,
         /// The open transaction that determines the last stable offset, if there is one.
         oldest_transaction: Option<super::OpenTransaction>,
+        /// The size of the replica's log. Older brokers, and replicas that are not running, do not report it.
+        log_bytes: Option<u64>,
     }
 
     /// A follower's progress, as seen by the leader.
@@ -179,6 +181,43 @@ received! {
         config: String,
         /// The most recent log lines, up to 1 MiB.
         log: String,
+    }
+
+    /// The client connections of one broker.
+    ClientConnections = ListClientsReply {
+        /// Up to 10,000 connections, starting with the one that has transferred the most bytes.
+        connections: Vec<ClientConnection>,
+        /// The number of connections, including those that are not listed.
+        total: u64,
+    }
+
+    /// A client's connection to a broker.
+    ClientConnection = ClientConnection {
+        /// The client's IP address and port.
+        address: String,
+        /// The name of the listener that accepted the connection.
+        listener: String,
+        /// "kafka", "grpc", "http", "etcd" or "redis".
+        protocol: String,
+        tls: bool,
+        /// The principal of the latest request, such as `User:ann`.
+        principal: String,
+        /// The client id of the latest request.
+        client_id: String,
+        /// The time since the connection was opened.
+        age_ms: u64,
+        /// The bytes that the broker has received on the connection.
+        received_bytes: u64,
+        /// The bytes that the broker has sent on the connection.
+        sent_bytes: u64,
+    }
+
+    /// A broker's log level, in the format of `--log-level`.
+    LogLevel = LogLevelReply {
+        /// The level in effect.
+        level: String,
+        /// The level with which the broker started.
+        configured_level: String,
     }
 
     /// The latency breakdown of one produce request on the leader.

@@ -41,6 +41,8 @@ pub(super) enum MembershipUpdate {
 pub(super) enum MemberCommand {
     /// Reports the partitions that the consumer owns after applying the update numbered `round`.
     ReportOwned { round: u64, partitions: BTreeSet<TopicPartition> },
+    /// Replaces the topics that the member subscribes to by name.
+    Subscribe(BTreeSet<String>),
     /// Commits these offsets, within a transaction if one is given.
     Commit {
         offsets: Positions,
@@ -148,6 +150,10 @@ impl Membership {
                         if self.record_owned(round, partitions) {
                             next_beat = clock::monotonic();
                         }
+                    }
+                    Some(MemberCommand::Subscribe(topics)) => {
+                        self.topics = topics.into_iter().collect();
+                        next_beat = clock::monotonic();
                     }
                     Some(MemberCommand::Commit { offsets, raft_groups, transaction, done }) => {
                         let committed = self.commit(&offsets, &raft_groups, transaction.as_ref()).await;

@@ -247,6 +247,18 @@ impl Broker for Node {
         Err(Status::unimplemented("not in the mock"))
     }
 
+    async fn list_clients(&self, _: Request<api::ListClientsRequest>) -> Answer<api::ListClientsReply> {
+        Err(Status::unimplemented("not in the mock"))
+    }
+
+    async fn get_log_level(&self, _: Request<api::GetLogLevelRequest>) -> Answer<api::LogLevelReply> {
+        Err(Status::unimplemented("not in the mock"))
+    }
+
+    async fn set_log_level(&self, _: Request<api::SetLogLevelRequest>) -> Answer<api::LogLevelReply> {
+        Err(Status::unimplemented("not in the mock"))
+    }
+
     async fn list_users(&self, _: Request<api::ListUsersRequest>) -> Answer<api::ListUsersReply> {
         Err(Status::unimplemented("not in the mock"))
     }

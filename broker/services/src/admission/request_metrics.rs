@@ -54,7 +54,7 @@ impl RequestMetrics {
 }
 
 /// Returns the index of the request's API in [`API_LABELS`]. A listener with any other name is a Kafka listener.
-fn api_index(request: &RequestContext) -> usize {
+pub(super) fn api_index(request: &RequestContext) -> usize {
     match &*request.listener {
         GRPC => 1,
         HTTP => 2,

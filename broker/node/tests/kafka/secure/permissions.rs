@@ -245,11 +245,13 @@ fn grpc_permissions(method: &str) -> (&'static str, Vec<u8>) {
         "NodeStatus" | "ReadMetrics" | "ListUsers" | "ListAcls" | "TestAcl" => {
             ("describe cluster", Vec::new())
         }
-        "ListQuotas" => ("describe-configs cluster", Vec::new()),
-        "CordonBroker" | "PrioritizeBroker" | "AlterQuotas" => ("alter-configs cluster", Vec::new()),
+        "ListQuotas" | "GetLogLevel" => ("describe-configs cluster", Vec::new()),
+        "CordonBroker" | "PrioritizeBroker" | "AlterQuotas" | "SetLogLevel" => {
+            ("alter-configs cluster", Vec::new())
+        }
         "MovePartition" | "Transfer" | "TrustClock" | "FinalizeUpgrade" | "RemoveBroker" | "CountVoters"
         | "SnapshotMetadata" | "RecoverPartition" | "RecoverMetadata" | "SetUser" | "ReadDiagnostics"
-        | "AlterAcls" => ("alter cluster", Vec::new()),
+        | "AlterAcls" | "ListClients" => ("alter cluster", Vec::new()),
         _ => panic!("add the permissions that {method} needs"),
     }
 }
