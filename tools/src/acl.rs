@@ -19,6 +19,7 @@ pub enum AclCommand {
     /// Create ACLs that allow or deny operations.
     Create(AclArgs),
     /// List ACLs, optionally for one user or resource.
+    #[command(visible_alias = "ls")]
     List {
         #[arg(long, value_parser = principal)]
         user: Option<String>,

@@ -90,13 +90,13 @@ pub struct LoadArgs {
     #[arg(long, short = 'z', value_enum, default_value_t)]
     pub compression: CompressionArg,
     /// Maximum batch size in bytes.
-    #[arg(long, value_name = "BYTES", default_value_t = ProducerConfig::default().batch_bytes)]
+    #[arg(long, value_name = "BYTES", default_value_t = ProducerConfig::default().batch_bytes, value_parser = crate::units::bytes::<usize>)]
     pub batch_bytes: usize,
     /// Milliseconds to wait for more records before sending a batch.
-    #[arg(long, value_name = "MS", default_value_t = 0)]
+    #[arg(long, value_name = "MS", default_value_t = 0, value_parser = crate::units::millis)]
     pub linger_ms: u64,
     /// Maximum unacknowledged bytes per producer.
-    #[arg(long, value_name = "BYTES", default_value_t = ProducerConfig::default().in_flight_bytes)]
+    #[arg(long, value_name = "BYTES", default_value_t = ProducerConfig::default().in_flight_bytes, value_parser = crate::units::bytes::<usize>)]
     pub in_flight_bytes: usize,
     /// Also measure the fsync latency of the disk that holds this directory, before the load starts.
     #[arg(long, value_name = "DIR")]
@@ -158,8 +158,7 @@ impl LoadArgs {
 
 fn parse_size(text: &str) -> Result<usize, String> {
     const SIZE_MAX: usize = 16 << 20;
-    text.parse()
-        .ok()
+    Some(crate::units::bytes(text)?)
         .filter(|size| (1..=SIZE_MAX).contains(size))
         .ok_or_else(|| format!("expected 1 to {SIZE_MAX} bytes"))
 }
@@ -170,7 +169,7 @@ fn parse_rate(text: &str) -> Result<f64, String> {
 }
 
 fn parse_seconds(text: &str) -> Result<f64, String> {
-    let seconds = text.parse().ok().filter(|seconds| (0.0..=86_400.0).contains(seconds));
+    let seconds = Some(crate::units::seconds(text)?).filter(|seconds| (0.0..=86_400.0).contains(seconds));
     seconds.ok_or_else(|| "expected 0 to 86400 seconds".into())
 }
 

@@ -5,6 +5,7 @@ use crate::{
     acl, bench, broker, cert, cluster, consume, context, debug, demo, dev, explain, generate, group, lock,
     log, partition, produce, quota, schema, table, top, topic, trace, transaction, user,
 };
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Parser, Subcommand};
 
 /// Manage a Raftline cluster, and produce and consume records.
@@ -41,7 +42,7 @@ pub enum Command {
         subcommand,
         after_help = "Examples:\n  \
         raftline topic create orders --partitions 3\n  \
-        raftline topic alter orders --config retention.ms=86400000\n  \
+        raftline topic alter orders --config retention.ms=7d\n  \
         raftline topic describe orders"
     )]
     Topic(topic::TopicCommand),
@@ -171,6 +172,23 @@ pub enum Command {
     Broker(broker::BrokerArgs),
 }
 
+/// Adds the right flag to the error for a connection flag of Kafka's tools. It is no alias, because those flags take the
+/// address of another listener.
+pub(crate) fn with_kafka_hint(mut error: clap::Error) -> clap::Error {
+    const KAFKA_FLAGS: [&str; 4] =
+        ["--bootstrap-server", "--bootstrap-servers", "--broker-list", "--zookeeper"];
+    if error.kind() == ErrorKind::UnknownArgument
+        && let Some(ContextValue::String(flag)) = error.get(ContextKind::InvalidArg)
+        && KAFKA_FLAGS.contains(&flag.as_str())
+    {
+        let hint = "use --brokers HOST:PORT, or -b, with a broker's gRPC port (9192 by default) instead of its Kafka port";
+        error.remove(ContextKind::SuggestedArg);
+        error.remove(ContextKind::Usage);
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![hint.into()]));
+    }
+    error
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -179,5 +197,12 @@ mod tests {
     #[test]
     fn clap_definition_is_valid() {
         Cli::command().debug_assert();
+    }
+
+    #[test]
+    fn every_list_command_is_also_called_ls() {
+        for command in Cli::command().get_subcommands().filter(|it| it.find_subcommand("list").is_some()) {
+            assert_eq!(command.find_subcommand("ls").map(clap::Command::get_name), Some("list"), "{command}");
+        }
     }
 }

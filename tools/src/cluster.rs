@@ -3,6 +3,7 @@
 
 pub mod backlog;
 mod broker_health;
+mod diagnostics;
 pub mod health;
 mod health_command;
 mod membership;
@@ -50,6 +51,11 @@ pub enum ClusterCommand {
     Health(health_command::HealthArgs),
     /// List brokers with their address, version, disk space and leader count.
     Nodes,
+    /// List the connected clients, starting with the busiest.
+    #[command(visible_alias = "connections")]
+    Clients(diagnostics::ClientsArgs),
+    /// Show the brokers' log levels, or change them without a restart.
+    LogLevel(diagnostics::LogLevelArgs),
     /// Move a fair share of the replicas to a newly joined broker.
     Add {
         /// The broker's node id.
@@ -223,6 +229,8 @@ pub async fn run(common: &GlobalOptions, command: ClusterCommand) -> anyhow::Res
             membership::replace(common, node, removal, no_wait).await
         }
         ClusterCommand::Scale(args) => scale::run(common, &args).await,
+        ClusterCommand::Clients(args) => diagnostics::clients(common, args).await,
+        ClusterCommand::LogLevel(args) => diagnostics::log_level(common, args).await,
         ClusterCommand::Snapshot => snapshot_metadata(common).await,
         ClusterCommand::Voters { count } => membership::count_voters(common, count).await,
         ClusterCommand::Recover(args) => recovery::metadata(common, args).await,

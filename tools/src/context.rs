@@ -32,6 +32,7 @@ pub enum ContextCommand {
     /// Deselect the current context.
     Unset,
     /// List contexts.
+    #[command(visible_alias = "ls")]
     List,
     /// Show the flags of a context [default: the current one].
     Describe { name: Option<String> },

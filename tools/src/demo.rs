@@ -41,7 +41,7 @@ pub struct DemoArgs {
     #[arg(long, value_name = "FILE")]
     input: Option<PathBuf>,
     /// Minimum number of seconds over which to send the lines.
-    #[arg(long, value_name = "SECONDS", default_value_t = 8)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 8, value_parser = crate::units::whole_seconds(0..=u64::MAX))]
     spread: u64,
     /// Keep the data and logs, and print their location.
     #[arg(long)]

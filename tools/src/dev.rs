@@ -29,8 +29,8 @@ pub struct DevArgs {
     #[arg(long, value_name = "PORT", default_value_t = 9092, value_parser = clap::value_parser!(u32).range(..=65_000))]
     port: u32,
     /// Seconds to wait before restarting a broker that has exited.
-    #[arg(long, value_name = "SECONDS", default_value_t = 15)]
-    restart_after: u32,
+    #[arg(long, value_name = "SECONDS", default_value_t = 15, value_parser = crate::units::whole_seconds(0..=u32::MAX.into()))]
+    restart_after: u64,
     /// Extra flags for each broker: see `raftline broker --help`.
     #[arg(last = true, value_name = "FLAG")]
     flags: Vec<String>,
@@ -120,7 +120,7 @@ async fn supervise(common: &GlobalOptions, args: &DevArgs, processes: &mut Proce
             let event = match due.get(&node) {
                 None if processes.pid(node).is_none() => {
                     processes.kill(node)?;
-                    due.insert(node, Instant::now() + Duration::from_secs(args.restart_after.into()));
+                    due.insert(node, Instant::now() + Duration::from_secs(args.restart_after));
                     "ended"
                 }
                 Some(at) if *at <= Instant::now() => {

@@ -30,14 +30,14 @@ pub enum ExplainCommand {
     Lag {
         group: String,
         /// Seconds to observe the group. Must exceed its commit interval.
-        #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=3600))]
+        #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = crate::units::whole_seconds(1..=3600))]
         window: u64,
     },
     /// Explain a topic's produce latency.
     Latency {
         topic: String,
         /// Seconds to observe the producers.
-        #[arg(long, value_name = "SECONDS", default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=3600))]
+        #[arg(long, value_name = "SECONDS", default_value_t = 3, value_parser = crate::units::whole_seconds(1..=3600))]
         window: u64,
     },
     /// Explain the problems that `cluster health` reports.

@@ -14,6 +14,7 @@ pub struct GlobalOptions {
     /// gRPC addresses of the bootstrap brokers.
     #[arg(
         long,
+        short,
         global = true,
         help_heading = "Global options",
         value_name = "HOST:PORT",
@@ -35,7 +36,7 @@ pub struct GlobalOptions {
     /// Output format. Diagnostics always go to stderr.
     #[arg(short, long, global = true, help_heading = "Global options", value_enum, default_value_t)]
     pub output: OutputFormat,
-    /// Seconds to wait for the cluster. For `produce` it applies to each record. `consume` fails after this long
+    /// How long to wait for the cluster, such as 30 or 2m. For `produce` it applies to each record. `consume` fails after this long
     /// without a reachable broker, but waits indefinitely for new records.
     #[arg(long, global = true, help_heading = "Global options", value_name = "SECONDS", default_value_t = 10.0, value_parser = parse_timeout)]
     pub timeout: f64,
@@ -119,11 +120,8 @@ pub(crate) fn is_access_error(error: &anyhow::Error) -> bool {
 }
 
 fn parse_timeout(text: &str) -> Result<f64, String> {
-    match text.parse::<f64>() {
-        Ok(seconds) if seconds > 0.0 && seconds <= 86_400.0 => Ok(seconds),
-        Ok(_) => Err("expected more than 0 and at most 86400 seconds".into()),
-        Err(_) => Err("expected a number of seconds".into()),
-    }
+    let seconds = Some(crate::units::seconds(text)?).filter(|seconds| *seconds > 0.0 && *seconds <= 86_400.0);
+    seconds.ok_or_else(|| "expected more than 0 and at most 86400 seconds".into())
 }
 
 /// Returns the timeout of one request, which is slightly shorter than the command's.

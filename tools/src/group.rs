@@ -22,6 +22,7 @@ use serde_json::{Value, json};
 #[derive(Debug, Subcommand)]
 pub enum GroupCommand {
     /// List consumer groups with their members and lag.
+    #[command(visible_alias = "ls")]
     List(ListArgs),
     /// Show a group's members, offsets and lag.
     Describe { group: String },

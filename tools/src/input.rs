@@ -1,8 +1,9 @@
-//! Reads a whole text file, or stdin, for commands that take one.
+//! Reads a whole text file, or stdin, for commands that take one, and asks for confirmations.
 
-use anyhow::Context as _;
+use crate::output::note;
+use anyhow::{Context as _, ensure};
 use raftline_security::text;
-use std::io::{self, Read as _};
+use std::io::{self, IsTerminal as _, Read as _};
 use std::path::Path;
 
 /// The file name that stands for standard input.
@@ -37,4 +38,19 @@ pub(crate) fn read_line() -> anyhow::Result<String> {
     }
     let text = text::decode(&bytes).context("cannot read stdin")?;
     Ok(text.lines().next().unwrap_or_default().to_owned())
+}
+
+/// Shows what a command is about to delete, and fails unless the user agrees on a terminal.
+pub(crate) async fn confirm_deletion(summary: &str) -> anyhow::Result<()> {
+    ensure!(
+        io::stdin().is_terminal() && io::stderr().is_terminal(),
+        "nothing was deleted, because there is no terminal on which to confirm: add --yes, or preview with --dry-run"
+    );
+    note(&format!("{summary}\nThis cannot be undone. Continue? [y/N]"));
+    let answer = tokio::task::spawn_blocking(read_line).await??;
+    ensure!(
+        ["y", "yes"].contains(&&*answer.trim().to_ascii_lowercase()),
+        "nothing was deleted: answer y, or add --yes"
+    );
+    Ok(())
 }

@@ -46,6 +46,7 @@ pub mod top;
 pub mod topic;
 pub mod trace;
 pub mod transaction;
+mod units;
 pub mod user;
 
 use anyhow::Context as _;
@@ -64,7 +65,7 @@ pub const NOT_HEALTHY: u8 = 10;
 /// Runs the command that the process was started with.
 #[must_use]
 pub fn run() -> ExitCode {
-    let matches = Cli::command().get_matches();
+    let matches = Cli::command().try_get_matches().unwrap_or_else(|error| cli::with_kafka_hint(error).exit());
     let Cli { common, command } = match parse(&matches) {
         Ok(cli) => cli,
         Err(error) => return fail(&error),
@@ -109,7 +110,7 @@ async fn dispatch(common: GlobalOptions, command: Command, matches: &ArgMatches)
         Command::Partition(command @ (PartitionCommand::Move(_) | PartitionCommand::Recover { .. })) => {
             partition::run(&common, command).await.map(|()| ExitCode::SUCCESS)
         }
-        Command::Topic(command) if command.moves_replicas() => {
+        Command::Topic(command) if command.has_own_timeouts() => {
             topic::run(&common, command).await.map(|()| ExitCode::SUCCESS)
         }
         Command::Topic(command) => run_bounded(&common, topic::run(&common, command)).await,

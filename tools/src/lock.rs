@@ -26,13 +26,13 @@ pub struct LockArgs {
     #[arg(long, default_value = DEFAULT_TABLE)]
     table: String,
     /// Seconds after which the lock is released if this process dies or cannot reach the cluster.
-    #[arg(long, value_name = "SECONDS", default_value_t = 15, value_parser = clap::value_parser!(u64).range(2..=86_400))]
+    #[arg(long, value_name = "SECONDS", default_value_t = 15, value_parser = crate::units::whole_seconds(2..=86_400))]
     ttl: u64,
     /// Exit with code 10 if the lock is taken. By default the wait has no limit, whatever --timeout is.
     #[arg(long)]
     no_wait: bool,
     /// Seconds between SIGTERM and SIGKILL when the command must be stopped.
-    #[arg(long, value_name = "SECONDS", default_value_t = 2, value_parser = clap::value_parser!(u64).range(..=86_400))]
+    #[arg(long, value_name = "SECONDS", default_value_t = 2, value_parser = crate::units::whole_seconds(0..=86_400))]
     kill_after: u64,
     /// The command to run, and its arguments.
     #[arg(last = true, required = true)]

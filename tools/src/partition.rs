@@ -26,6 +26,7 @@ use tokio::time::Instant;
 #[derive(Debug, Subcommand)]
 pub enum PartitionCommand {
     /// List partitions with their leaders and replicas.
+    #[command(visible_alias = "ls")]
     List {
         /// Only partitions of this topic.
         #[arg(long)]

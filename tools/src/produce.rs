@@ -1,8 +1,9 @@
 //! `raftline produce`: sends each line of stdin or of files as a record. `input` reads the lines, `template` generates
-//! them, and `record_options` and `json` turn a line into a record.
+//! them, and `record_options`, `json` and `kcat` turn a line into a record.
 
 mod input;
 mod json;
+mod kcat;
 mod record_options;
 mod template;
 mod text_lines;
@@ -49,7 +50,7 @@ pub struct ProduceArgs {
     #[arg(long, value_name = "NAME", requires = "schema")]
     schema_message: Option<String>,
     /// Milliseconds to wait for more records before sending a batch.
-    #[arg(long, value_name = "MS", default_value_t = 0)]
+    #[arg(long, value_name = "MS", default_value_t = 0, value_parser = crate::units::millis)]
     linger_ms: u64,
     /// Disable idempotence. A record whose acknowledgement is lost fails instead of being retried.
     #[arg(long)]

@@ -22,7 +22,7 @@ pub enum QuotaCommand {
         rates: Vec<(QuotaKind, QuotaRate)>,
     },
     /// List quotas, optionally for one user, client id or address.
-    #[command(visible_alias = "describe")]
+    #[command(visible_aliases = ["describe", "ls"])]
     List(EntityArgs),
     /// Delete quotas.
     Delete {

@@ -31,6 +31,7 @@ pub enum SchemaCommand {
         normalize: bool,
     },
     /// List subjects and their versions.
+    #[command(visible_alias = "ls")]
     List {
         /// Only subjects with this prefix.
         #[arg(default_value = "")]

@@ -30,6 +30,7 @@ pub enum TableCommand {
         raftline table create redis --sharded --regions 3")]
     Create(CreateTableArgs),
     /// List tables.
+    #[command(visible_alias = "ls")]
     List,
     /// Show a table's size and replicas, and its revision or its regions.
     Describe {
@@ -161,7 +162,7 @@ async fn create(common: &GlobalOptions, args: CreateTableArgs) -> anyhow::Result
         .kind(kind)
         .replication(replication.unwrap_or(0))
         .quota_bytes(quota)
-        .configs(configs.into_iter().chain(region_size).collect());
+        .configs(crate::units::topic_configs(configs)?.into_iter().chain(region_size).collect());
     let client = common.client().await?;
     match client.admin().create_table(&table).await {
         Ok(()) => {

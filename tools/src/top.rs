@@ -1,30 +1,38 @@
 //! `raftline top`: a live terminal view of the brokers, the busiest topics and the most-lagging groups.
 
+mod details;
+mod screen;
 mod tables;
+mod view;
 
 use crate::global_options::GlobalOptions;
 use crate::output::{self, OutputFormat};
 use crate::scrapes::{Scrapes, scrape_all};
 use crate::signals::StopSignals;
+use crate::units;
 use clap::Args;
 use raftline_client::Admin;
-use ratatui::crossterm::event::{self, Event, KeyCode, KeyModifiers};
-use ratatui::layout::{Constraint, Layout};
-use ratatui::style::{Color, Stylize as _};
-use ratatui::text::Line;
-use ratatui::widgets::{Block, Row, Table, TableState};
-use ratatui::{DefaultTerminal, Frame};
+use ratatui::DefaultTerminal;
+use ratatui::crossterm::event::{self, Event};
+use serde_json::Value;
 use std::io::{self, IsTerminal as _};
 use std::time::Duration;
-use tables::{TopSnapshot, TopTable};
+use tables::{SORT_KEYS, TopSnapshot};
 use tokio::sync::watch;
+use view::{GROUPS, TopView};
 
 /// The options of `raftline top`. In a pipe or with JSON output, it prints one interval and exits.
 #[derive(Debug, Args)]
 pub struct TopArgs {
     /// Refresh interval in seconds.
-    #[arg(long, value_name = "SECONDS", default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..=3600))]
+    #[arg(long, value_name = "SECONDS", default_value_t = 2, value_parser = units::whole_seconds(1..=3600))]
     interval: u64,
+    /// Sort the tables that have this column by it.
+    #[arg(long, value_name = "COLUMN", value_parser = SORT_KEYS)]
+    sort: Option<String>,
+    /// Show only the topics and groups whose names contain this text, ignoring case.
+    #[arg(long, value_name = "TEXT")]
+    filter: Option<String>,
 }
 
 /// Shows the live view until the user quits, or prints one interval.
@@ -35,23 +43,16 @@ pub async fn run(common: &GlobalOptions, args: TopArgs) -> anyhow::Result<()> {
     let (admin, interval, mut readings) =
         (common.client().await?.admin(), Duration::from_secs(args.interval), Scrapes::new());
     let first = refresh(&admin, &mut readings).await?;
+    let view = TopView::new(&first, args.sort.as_deref(), args.filter.unwrap_or_default());
     if common.output == OutputFormat::Json || !io::stdout().is_terminal() {
         tokio::time::sleep(interval).await;
-        let seen = refresh(&admin, &mut readings).await?;
-        let tables: String = seen
-            .tables
-            .iter()
-            .map(|it| format!("\n{}", output::table(&it.headings(), &it.cells())))
-            .collect();
-        return common.print(
-            &format!("{}\n{tables}", seen.headline),
-            &seen.tables.iter().map(|it| (it.title, it.document())).collect(),
-        );
+        return print_once(common, &refresh(&admin, &mut readings).await?, &view);
     }
+    let (open_group, wanted_group) = watch::channel(None);
     let ((latest, shown), mut stops) = (watch::channel(first), StopSignals::new()?);
     let mut terminal = ratatui::try_init()?;
     let screen = tokio::task::spawn_blocking(move || {
-        let ended = interact(&mut terminal, &shown);
+        let ended = interact(&mut terminal, view, &shown, &open_group);
         ratatui::restore();
         ended
     });
@@ -59,7 +60,10 @@ pub async fn run(common: &GlobalOptions, args: TopArgs) -> anyhow::Result<()> {
         loop {
             tokio::time::sleep(interval).await;
             match refresh(&admin, &mut readings).await {
-                Ok(seen) => drop(latest.send(seen)),
+                Ok(seen) => latest.send_modify(|old| {
+                    let group_detail = old.group_detail.take();
+                    old.advance(TopSnapshot { group_detail, ..seen });
+                }),
                 Err(error) => latest.send_modify(|old| {
                     (old.is_healthy, old.headline) = (false, format!("these figures are stale: {error}"))
                 }),
@@ -68,6 +72,7 @@ pub async fn run(common: &GlobalOptions, args: TopArgs) -> anyhow::Result<()> {
     };
     tokio::select! {
         _ = keep_looking => {}
+        () = follow_group(&admin, interval, wanted_group, &latest) => {}
         () = latest.closed() => {}
         () = stops.received() => {}
     }
@@ -78,76 +83,54 @@ pub async fn run(common: &GlobalOptions, args: TopArgs) -> anyhow::Result<()> {
 async fn refresh(admin: &Admin, readings: &mut Scrapes) -> anyhow::Result<TopSnapshot> {
     let cluster = admin.overview(Vec::new()).await?;
     let before = std::mem::replace(readings, scrape_all(admin, &cluster).await?);
-    Ok(TopSnapshot::of(&cluster, &before, readings))
+    Ok(TopSnapshot::of(cluster, &before, readings))
+}
+
+/// Refreshes the offsets of the group whose detail view is open, until the screen closes.
+async fn follow_group(
+    admin: &Admin,
+    interval: Duration,
+    mut wanted: watch::Receiver<Option<String>>,
+    latest: &watch::Sender<TopSnapshot>,
+) {
+    while !matches!(tokio::time::timeout(interval, wanted.changed()).await, Ok(Err(_))) {
+        let Some(group) = wanted.borrow_and_update().clone() else { continue };
+        let text = details::group(admin, &group)
+            .await
+            .unwrap_or_else(|error| format!("The offsets are unknown: {error}"));
+        latest.send_modify(|snapshot| snapshot.group_detail = Some((group, text)));
+    }
+}
+
+fn print_once(common: &GlobalOptions, snapshot: &TopSnapshot, view: &TopView) -> anyhow::Result<()> {
+    let (mut text, mut document) = (format!("{}\n", snapshot.headline), Value::Null);
+    for (nth, table) in snapshot.tables.iter().enumerate() {
+        let rows = view.rows(snapshot, nth);
+        let cells: Vec<_> = rows.iter().map(|row| table.cells(row)).collect();
+        text += &format!("\n{}", output::table(&table.headings(), &cells));
+        document[table.title] = rows.iter().map(|row| table.document(row)).collect();
+    }
+    common.print(&text, &document)
 }
 
 /// Redraws the screen and handles keys, until the user quits or the updates stop.
-fn interact(terminal: &mut DefaultTerminal, latest: &watch::Receiver<TopSnapshot>) -> io::Result<()> {
-    let (mut states, mut chosen): ([TableState; 3], _) = (Default::default(), 1);
+fn interact(
+    terminal: &mut DefaultTerminal,
+    mut view: TopView,
+    latest: &watch::Receiver<TopSnapshot>,
+    open_group: &watch::Sender<Option<String>>,
+) -> io::Result<()> {
     while latest.has_changed().is_ok() {
-        terminal.draw(|frame| draw(frame, &latest.borrow(), &mut states, chosen))?;
+        terminal.draw(|frame| screen::draw(frame, &latest.borrow(), &mut view))?;
         if event::poll(Duration::from_millis(200))?
             && let Event::Key(key) = event::read()?
         {
-            match key.code {
-                KeyCode::Char('q') | KeyCode::Esc => break,
-                KeyCode::Char('c') if key.modifiers == KeyModifiers::CONTROL => break,
-                KeyCode::Tab => chosen = (chosen + 1) % states.len(),
-                KeyCode::Down | KeyCode::Char('j') => states[chosen].select_next(),
-                KeyCode::Up | KeyCode::Char('k') => states[chosen].select_previous(),
-                _ => {}
+            if view.press(key, &latest.borrow()).is_break() {
+                break;
             }
+            let group = view.detail.clone().filter(|(table, _)| *table == GROUPS).map(|(_, name)| name);
+            open_group.send_if_modified(|open| std::mem::replace(open, group.clone()) != group);
         }
     }
     Ok(())
-}
-
-fn draw(frame: &mut Frame<'_>, seen: &TopSnapshot, states: &mut [TableState; 3], chosen: usize) {
-    use Constraint::{Fill, Length};
-    let brokers =
-        u16::try_from(seen.tables[0].rows.len() + 3).unwrap_or(u16::MAX).min(frame.area().height / 3);
-    let [top, areas @ .., bottom]: [_; 5] =
-        Layout::vertical([Length(1), Length(brokers), Fill(3), Fill(2), Length(1)]).areas(frame.area());
-    frame.render_widget(
-        Line::from(&*seen.headline).bold().fg(if seen.is_healthy { Color::Green } else { Color::Red }),
-        top,
-    );
-    for (nth, (table, state)) in seen.tables.iter().zip(states).enumerate() {
-        let frame_of = Block::bordered().title(table.title).border_style(if nth == chosen {
-            Color::Cyan
-        } else {
-            Color::Reset
-        });
-        frame.render_stateful_widget(widget(table).block(frame_of), areas[nth], state);
-    }
-    frame.render_widget("q quit · Tab switch table · ↑ ↓ scroll".dim(), bottom);
-}
-
-fn widget(table: &TopTable) -> Table<'static> {
-    let headings: Vec<String> =
-        table.headings().iter().map(|heading| heading.trim_start_matches('>').to_owned()).collect();
-    let cells = table.cells();
-    let widest = |nth: usize| {
-        cells
-            .iter()
-            .chain([&headings])
-            .map(|row| row[nth].len())
-            .max()
-            .and_then(|it| it.try_into().ok())
-            .unwrap_or(0)
-    };
-    let widths: Vec<_> = [Constraint::Min(8)]
-        .into_iter()
-        .chain((1..headings.len()).map(|nth| Constraint::Length(widest(nth))))
-        .collect();
-    let row =
-        |cells: Vec<String>| {
-            Row::new(cells.into_iter().enumerate().map(|(nth, cell)| {
-                if nth == 0 { Line::from(cell) } else { Line::from(cell).right_aligned() }
-            }))
-        };
-    Table::new(cells.into_iter().map(row), widths)
-        .header(row(headings).bold())
-        .column_spacing(2)
-        .row_highlight_style(ratatui::style::Modifier::REVERSED)
 }

@@ -1,14 +1,20 @@
-//! `raftline topic`: creates, lists, describes, alters and deletes topics.
+//! `raftline topic`: creates, lists, describes, alters and deletes topics, and deletes records.
+
+mod delete_records;
+mod lifecycle;
+pub(crate) mod names;
+mod usage;
 
 use crate::cluster::backlog::{Backlogs, backlog_suffix};
 use crate::cluster::{ensure_formed, reassign};
 use crate::global_options::GlobalOptions;
 use crate::output::{self, OutputFormat, print, print_json, table};
 use crate::partition::{destination, is_moving};
+use crate::units;
 use anyhow::bail;
 use clap::{Args, Subcommand};
 use raftline_client::descriptions::{ConfigEntry, PartitionInfo, TopicInfo};
-use raftline_client::{Admin, ErrorCode, NewTopic, StartAt};
+use raftline_client::{Admin, StartAt};
 use raftline_proto::ids::PartitionIndex;
 use raftline_shard::topic_configs::CONFIG_KEYS;
 use serde_json::json;
@@ -16,18 +22,23 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
+use usage::TopicUsage;
 
 /// The subcommands of `raftline topic`.
 #[derive(Debug, Subcommand)]
 pub enum TopicCommand {
-    /// Create a topic.
+    /// Create topics.
     Create(CreateArgs),
-    /// List topics.
+    /// List topics with their sizes and record counts.
+    #[command(visible_alias = "ls")]
     List,
-    /// Show a topic's partitions and configs.
+    /// Show a topic's partitions and changed configs.
     Describe {
         /// Topic name.
         name: String,
+        /// Also show the configs that have their default value. JSON output always has them.
+        #[arg(long, short)]
+        all: bool,
     },
     /// List topic configs with their defaults and meanings.
     Configs {
@@ -36,25 +47,49 @@ pub enum TopicCommand {
     },
     /// Change configs, or add partitions.
     Alter(AlterArgs),
-    /// Delete a topic and all its records.
-    Delete {
-        /// Topic name.
-        name: String,
-    },
+    /// Delete topics and all their records.
+    Delete(DeleteArgs),
+    /// Delete a topic's oldest records.
+    #[command(after_help = "Examples:\n  \
+        raftline topic delete-records orders --before '7 days ago' --dry-run\n  \
+        raftline topic delete-records orders --partition 0 --before 1500 --yes")]
+    DeleteRecords(delete_records::DeleteRecordsArgs),
+}
+
+/// The options of `raftline topic delete`.
+#[derive(Debug, Args)]
+pub struct DeleteArgs {
+    /// Topic names, or patterns such as 'orders-{eu,us}' and 'test-{1..3}'.
+    #[arg(required = true, value_name = "NAME")]
+    names: Vec<String>,
+    /// Treat the names as regular expressions that match whole names, excluding `__` topics. Asks for confirmation.
+    #[arg(long, short)]
+    regex: bool,
+    /// With --regex: list the matching topics without deleting them.
+    #[arg(long, requires = "regex")]
+    dry_run: bool,
+    /// Do not ask for confirmation. --regex requires it if stdin is not a terminal.
+    #[arg(long, short)]
+    yes: bool,
+    /// Succeed if a topic does not exist, or if nothing matches.
+    #[arg(long)]
+    if_exists: bool,
 }
 
 /// The options of `raftline topic create`.
 #[derive(Debug, Args)]
 pub struct CreateArgs {
-    /// Letters, digits, `.`, `_` and `-`; at most 249.
-    name: String,
+    /// Letters, digits, `.`, `_` and `-`; at most 249. Patterns such as 'orders-{eu,us}' and 'test-{1..3}' stand for
+    /// several names.
+    #[arg(required = true, value_name = "NAME")]
+    names: Vec<String>,
     /// Number of partitions [default: the cluster's].
     #[arg(long, short, value_name = "N", value_parser = clap::value_parser!(u32).range(1..), default_value = None)]
     partitions: Option<u32>,
     /// Replication factor [default: the cluster's].
     #[arg(long, short, value_name = "R", value_parser = clap::value_parser!(u32).range(1..))]
     replication: Option<u32>,
-    /// Set a config (see `raftline topic configs`). May be repeated.
+    /// Set a config, such as retention.ms=7d or retention.bytes=1GB (see `raftline topic configs`). May be repeated.
     #[arg(long = "config", short, value_name = "NAME=VALUE", value_parser = parse_config)]
     configs: Vec<(String, String)>,
     /// Succeed if the topic already exists.
@@ -68,6 +103,11 @@ impl TopicCommand {
     pub const fn moves_replicas(&self) -> bool {
         matches!(self, Self::Alter(AlterArgs { replication: Some(_), .. }))
     }
+
+    /// Returns true if `--timeout` applies to the command's steps and not to the whole command.
+    pub(crate) const fn has_own_timeouts(&self) -> bool {
+        self.moves_replicas() || matches!(self, Self::Create(_) | Self::Delete(_) | Self::DeleteRecords(_))
+    }
 }
 
 /// The options of `raftline topic alter`.
@@ -75,7 +115,7 @@ impl TopicCommand {
 pub struct AlterArgs {
     /// Topic name.
     name: String,
-    /// Set a config. May be repeated.
+    /// Set a config, such as retention.ms=7d or retention.bytes=1GB. May be repeated.
     #[arg(long = "config", short, value_name = "NAME=VALUE", value_parser = parse_config)]
     configs: Vec<(String, String)>,
     /// Reset a config to its default. May be repeated.
@@ -112,41 +152,31 @@ pub async fn run(common: &GlobalOptions, command: TopicCommand) -> anyhow::Resul
             let configs = admin.await?.describe_topic(&name).await?.configs;
             common.print(&configs_text(&configs), &configs.iter().map(config_json).collect())
         }
-        TopicCommand::Create(args) => create(common, &admin.await?, args).await,
+        TopicCommand::Create(args) => lifecycle::create(common, args).await,
         TopicCommand::List => list(common, &admin.await?).await,
-        TopicCommand::Describe { name } => describe(common, &admin.await?, &name).await,
+        TopicCommand::Describe { name, all } => {
+            let shown = if all { ConfigSelection::All } else { ConfigSelection::Changed };
+            describe(common, &admin.await?, &name, shown).await
+        }
         TopicCommand::Alter(args) => alter(common, &admin.await?, args).await,
-        TopicCommand::Delete { name } => {
-            admin.await?.delete_topic(&name).await?;
-            done(common, json!({ "topic": name, "deleted": true }), &format!("Deleted topic {name}"))
-        }
-    }
-}
-
-async fn create(common: &GlobalOptions, admin: &Admin, args: CreateArgs) -> anyhow::Result<()> {
-    let CreateArgs { name, partitions, replication, configs, if_not_exists } = args;
-    let topic = NewTopic::new(name.clone())
-        .partitions(partitions.unwrap_or(0))
-        .replication(replication.unwrap_or(0))
-        .configs(configs.into_iter().collect());
-    match admin.create_topic(&topic).await {
-        Ok(partitions) => {
-            let document = json!({ "topic": name, "partitions": partitions, "created": true });
-            done(common, document, &format!("Created topic {name} (partitions: {partitions})"))
-        }
-        Err(error) if if_not_exists && error.code() == Some(ErrorCode::TopicExists) => {
-            done(common, json!({ "topic": name, "created": false }), &format!("Topic {name} already exists"))
-        }
-        Err(error) => Err(error.into()),
+        TopicCommand::Delete(args) => lifecycle::delete(common, args).await,
+        TopicCommand::DeleteRecords(args) => delete_records::run(common, args).await,
     }
 }
 
 async fn list(common: &GlobalOptions, admin: &Admin) -> anyhow::Result<()> {
     let metadata = admin.overview(Vec::new()).await?;
     ensure_formed(&metadata)?;
-    let backlogs = Backlogs::fetch(admin, &metadata).await;
+    let (backlogs, usage) =
+        tokio::join!(Backlogs::fetch(admin, &metadata), TopicUsage::fetch(common, admin, &metadata));
     if common.output == OutputFormat::Json {
-        let topics: Vec<_> = metadata.topics.iter().map(topic_json).collect();
+        let with_usage = |topic| {
+            let mut document = topic_json(topic);
+            document["size_bytes"] = json!(usage.bytes(topic));
+            document["records"] = json!(usage.records(topic));
+            document
+        };
+        let topics: Vec<_> = metadata.topics.iter().map(with_usage).collect();
         return Ok(print_json(&topics)?);
     }
     let rows: Vec<Vec<String>> = metadata
@@ -179,14 +209,28 @@ async fn list(common: &GlobalOptions, admin: &Admin) -> anyhow::Result<()> {
                 topic.name.clone(),
                 topic.partitions.len().to_string(),
                 replication.to_string(),
+                usage.records(topic).map_or_else(|| "?".into(), output::count),
+                usage.bytes(topic).map_or_else(|| "?".into(), output::bytes),
                 if ills.is_empty() { "ok".into() } else { ills.join(", ") },
             ]
         })
         .collect();
-    Ok(print(&table(&["TOPIC", ">PARTITIONS", ">REPLICAS", "STATE"], &rows))?)
+    Ok(print(&table(&["TOPIC", ">PARTITIONS", ">REPLICAS", ">RECORDS", ">SIZE", "STATE"], &rows))?)
 }
 
-async fn describe(common: &GlobalOptions, admin: &Admin, name: &str) -> anyhow::Result<()> {
+/// The configs that `topic describe` prints as text.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ConfigSelection {
+    Changed,
+    All,
+}
+
+async fn describe(
+    common: &GlobalOptions,
+    admin: &Admin,
+    name: &str,
+    shown: ConfigSelection,
+) -> anyhow::Result<()> {
     let reply = admin.describe_topic(name).await?;
     let Some(mut topic) = reply.topic else {
         bail!("the broker returned no topic description: it may run a different version")
@@ -207,7 +251,13 @@ async fn describe(common: &GlobalOptions, admin: &Admin, name: &str) -> anyhow::
             document["configs"] = reply.configs.iter().map(config_json).collect();
             Ok(print_json(&document)?)
         }
-        OutputFormat::Text => Ok(print(&describe_text(&topic, &ranges, &reply.configs))?),
+        OutputFormat::Text => {
+            let configs = match shown {
+                ConfigSelection::Changed => changed_configs_text(&reply.configs),
+                ConfigSelection::All => configs_text(&reply.configs),
+            };
+            Ok(print(&format!("{}\n{configs}", partitions_text(&topic, &ranges)))?)
+        }
     }
 }
 
@@ -242,7 +292,7 @@ async fn ranges(common: &GlobalOptions, admin: &Admin, topic: &TopicInfo) -> Vec
     ranges
 }
 
-fn describe_text(topic: &TopicInfo, ranges: &[Option<(u64, u64)>], configs: &[ConfigEntry]) -> String {
+fn partitions_text(topic: &TopicInfo, ranges: &[Option<(u64, u64)>]) -> String {
     let rows: Vec<Vec<String>> = topic
         .partitions
         .iter()
@@ -273,13 +323,31 @@ fn describe_text(topic: &TopicInfo, ranges: &[Option<(u64, u64)>], configs: &[Co
         ">HIGH WATERMARK",
         ">RAFT GROUP",
     ];
-    format!("topic {} ({})\n\n{}\n{}", topic.name, topic.id, table(&headings, &rows), configs_text(configs))
+    format!("topic {} ({})\n\n{}", topic.name, topic.id, table(&headings, &rows))
+}
+
+fn changed_configs_text(configs: &[ConfigEntry]) -> String {
+    let row = |config: &ConfigEntry| {
+        let [value, default] =
+            [&config.value, &config.default_value].map(|it| units::config_text(&config.name, it));
+        vec![config.name.clone(), value, default]
+    };
+    let rows: Vec<_> = configs.iter().filter(|config| !config.is_default).map(row).collect();
+    if rows.is_empty() {
+        return "No config is changed. --all shows the defaults.\n".to_owned();
+    }
+    format!("{}\n--all also shows the unchanged configs.\n", table(&["CONFIG", "VALUE", "DEFAULT"], &rows))
 }
 
 fn configs_text(configs: &[ConfigEntry]) -> String {
     let rows = configs.iter().map(|config| {
         let set = if config.is_default { "" } else { "set" };
-        vec![config.name.clone(), config.value.clone(), set.into(), config.documentation.clone()]
+        vec![
+            config.name.clone(),
+            units::config_text(&config.name, &config.value),
+            set.into(),
+            config.documentation.clone(),
+        ]
     });
     table(&["CONFIG", "VALUE", "", "MEANING"], &rows.collect::<Vec<_>>())
 }
@@ -305,8 +373,7 @@ async fn alter(common: &GlobalOptions, admin: &Admin, args: AlterArgs) -> anyhow
     }
     let is_configured = !configs.is_empty() || !reset.is_empty();
     if is_configured {
-        let set: BTreeMap<String, String> = configs.into_iter().collect();
-        admin.alter_topic(&name, set, reset).await?;
+        admin.alter_topic(&name, units::topic_configs(configs)?, reset).await?;
     }
     if let Some(total) = partitions {
         let there = admin.describe_topic(&name).await?.topic.map_or(0, |topic| topic.partitions.len());

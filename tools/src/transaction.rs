@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 #[derive(Debug, Subcommand)]
 pub enum TransactionCommand {
     /// List transactional ids with the state of their current or last transaction.
+    #[command(visible_alias = "ls")]
     List {
         /// Only transactions in this state. May be repeated.
         #[arg(long, value_name = "STATE", ignore_case = true, value_parser = STATES)]

@@ -29,6 +29,7 @@ pub enum UserCommand {
         directory: PathBuf,
     },
     /// List all users.
+    #[command(visible_alias = "ls")]
     List,
     /// Show a user's mechanisms.
     Describe { name: String },

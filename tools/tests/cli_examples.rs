@@ -164,6 +164,23 @@ fn dev_cluster_serves_long_running_commands_and_survives_restarts() {
 }
 
 #[test]
+fn a_group_with_a_pattern_follows_new_and_deleted_topics() {
+    let broker = Broker::start();
+    broker.ok(&["produce", "a"], b"first");
+    let reading = Background::start(&format!("consume --regex .* --group g -b {}", broker.address));
+    reading.until("first");
+    broker.ok(&["produce", "b"], b"second");
+    reading.until("second");
+    broker.ok(&["topic", "delete", "a"], b"");
+    broker.ok(&["produce", "c"], b"third");
+    reading.until("third");
+    drop(reading);
+    let offsets = broker.text(&["group", "export", "g"], b"");
+    let read: Vec<_> = offsets.lines().filter(|line| !line.ends_with(",0")).map(|line| &line[..2]).collect();
+    assert_eq!(read, ["b,", "c,"], "internal topics are not read: {offsets}");
+}
+
+#[test]
 fn brokers_exit_when_dev_is_killed() {
     let folder = tempfile::tempdir().unwrap();
     let mut dev = Background::start(&format!("dev --port 0 -o json --data-dir {}", folder.path().display()));

@@ -253,6 +253,11 @@ fn check_security_commands(cluster: &SecuredCluster) -> String {
         (ADMIN, "user list", "bob SCRAM-SHA-512 8192"),
         (ADMIN, "acl create bob read topic:t group:g --prefixed", "allow User:bob read group g prefixed *"),
         (bob, "produce t", "lacks the permission"),
+        (bob, "topic list", "? ok"),
+        (bob, "topic delete-records t --before end --yes", "lacks the permission `delete` on topic:t"),
+        (bob, "cluster clients", "lacks the permission `alter` on cluster"),
+        (bob, "cluster log-level off", "lacks the permission `alter-configs` on cluster"),
+        (ADMIN, "cluster clients", "grpc+tls"),
         (ADMIN, "acl create * all topic:t --deny --host 10.0.0.0/8", "deny User:* all"),
         (ADMIN, "acl create bob read topic:t*", "--prefixed"),
         (

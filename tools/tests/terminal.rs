@@ -1,4 +1,4 @@
-//! Tests the CLI on a terminal: it escapes text from clients, and asks before `trace produce` writes.
+//! Tests the CLI on a terminal: it escapes text from clients, and asks before it deletes or writes.
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue has failed")]
 
 mod common;
@@ -79,4 +79,19 @@ fn trace_produce_asks_on_a_terminal_and_only_warns_in_a_script() {
     let json = broker.run(&["trace", "produce", "t", "-o", "json"], b"");
     assert!(json.status.success() && json.stderr.is_empty(), "{json:?}");
     assert_eq!(count(), 6);
+}
+
+#[test]
+fn deleting_records_or_matching_topics_asks_on_a_terminal() {
+    let broker = Broker::start();
+    broker.ok(&["produce", "t"], b"one");
+    let records = || broker.json(&["topic", "list"], b"")[0]["records"].as_u64();
+    for (command, before, after) in [("delete-records t --before end", 1, Some(0)), ("delete -r t", 0, None)]
+    {
+        let (code, screen) = on_terminal(&broker, &format!("topic {command}"), "\n");
+        assert!(screen.contains("will be deleted") && screen.contains("[y/N]"), "{screen}");
+        assert_eq!((code, records()), (Some(1), Some(before)));
+        assert_eq!(on_terminal(&broker, &format!("topic {command}"), "y\n").0, Some(0));
+        assert_eq!(records(), after);
+    }
 }

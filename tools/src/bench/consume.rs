@@ -26,10 +26,10 @@ pub struct ConsumeBenchArgs {
     #[arg(long, short = 'n', value_name = "COUNT")]
     number: Option<u64>,
     /// Stop after this many seconds at the latest.
-    #[arg(long, value_name = "S", default_value_t = 60.0)]
+    #[arg(long, value_name = "S", default_value_t = 60.0, value_parser = crate::units::seconds)]
     duration: f64,
     /// Maximum bytes to prefetch.
-    #[arg(long, value_name = "BYTES", default_value_t = ConsumerConfig::default().prefetch_bytes)]
+    #[arg(long, value_name = "BYTES", default_value_t = ConsumerConfig::default().prefetch_bytes, value_parser = crate::units::bytes::<usize>)]
     prefetch_bytes: usize,
     /// Read the whole topic with this many temporary consumer groups in parallel. The measured time includes joining
     /// [default: one consumer without a group].

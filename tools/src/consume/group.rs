@@ -32,13 +32,14 @@ pub(super) async fn run(
 ) -> anyhow::Result<()> {
     let admin = client.admin();
     let places = async {
-        let all = args.topics.find(&admin).await?.partitions();
+        let matched = args.topics.find(&admin).await?;
+        let all = matched.partitions();
         // Find the ends from the start of the log, regardless of the group's offsets.
         let from_start = all.iter().map(|partition| (partition.clone(), StartAt::Start)).collect();
         let end = EndOffsets::find(&admin, &args, &from_start).await?;
-        Ok((all, end))
+        Ok((matched, all, end))
     };
-    let (all, end) = timeouts::bounded(common, places).await?;
+    let (mut matched, all, end) = timeouts::bounded(common, places).await?;
     let mut until = end.map(|end| GroupEnd::new(common, admin.clone(), group, end));
     let topics: BTreeSet<&str> = all.iter().map(|partition| &*partition.topic).collect();
     if args.number == Some(0) {
@@ -64,9 +65,19 @@ pub(super) async fn run(
     let own = OwnedPartitions::new(common, group, &args.topics.to_string());
     let source = || Source::Group(group.to_owned(), own.partitions.borrow().clone());
     let (mut printed, mut since) = (0, common.began);
+    // A pattern that the coordinator matches could not exclude internal topics, so the names are looked up here.
+    let mut changes =
+        (args.topics.regex && until.is_none()).then(|| args.topics.watch(&admin, matched.clone()));
     let ended = loop {
         let next = tokio::select! {
             next = next(&mut consumer, until.as_mut(), &own) => next,
+            Some(now) = async { changes.as_mut()?.recv().await } => {
+                if let Some(topics) = matched.update_topics(now) {
+                    consumer.subscribe(topics).await?;
+                }
+                since = tokio::time::Instant::now();
+                continue;
+            }
             () = stops.received() => break Ok(()),
             // The cluster is unreachable, so a final commit would fail too.
             error = timeouts::wait_until_unreachable(common, &admin, since, source) => return Err(error),

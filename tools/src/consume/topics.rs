@@ -1,12 +1,12 @@
 //! Selects the partitions that `raftline consume` reads, and updates the selection when topics or partitions are added
 //! or deleted.
 
+use crate::topic::names::TopicPatterns;
 use anyhow::{bail, ensure};
 use clap::Args;
 use raftline_client::descriptions::ClusterMetadata;
 use raftline_client::{Admin, Consumer, StartAt, TopicPartition};
 use raftline_proto::ids::PartitionIndex;
-use regex::RegexSet;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -18,10 +18,10 @@ pub(super) struct TopicsArgs {
     /// Topics to read. Use `-f '%t %s\n'` to show each record's topic.
     #[arg(required = true, value_name = "TOPIC")]
     names: Vec<String>,
-    /// Treat the topics as regular expressions that match whole names, excluding `__` topics. Without --group, topics
-    /// created later are read too.
+    /// Treat the topics as regular expressions that match whole names, excluding `__` topics. Topics created
+    /// later are read too.
     #[arg(long, short)]
-    regex: bool,
+    pub(super) regex: bool,
     /// Only this partition. May be repeated [default: all].
     #[arg(long, short, value_name = "P", conflicts_with = "regex")]
     partition: Vec<u32>,
@@ -92,9 +92,9 @@ impl TopicsArgs {
         if !self.regex {
             return Ok(admin.cluster(self.names.clone()).await?);
         }
-        let patterns = RegexSet::new(self.names.iter().map(|pattern| format!("^(?:{pattern})$")))?;
+        let patterns = TopicPatterns::new(&self.names)?;
         let mut metadata = admin.cluster(Vec::new()).await?;
-        metadata.topics.retain(|topic| patterns.is_match(&topic.name) && !topic.name.starts_with("__"));
+        metadata.topics.retain(|topic| patterns.matches(&topic.name));
         Ok(metadata)
     }
 }
@@ -102,6 +102,16 @@ impl TopicsArgs {
 impl Matched {
     pub(super) fn partitions(&self) -> Vec<TopicPartition> {
         self.topic_ids.keys().cloned().collect()
+    }
+
+    /// Replaces this list with `now` and returns its topics. Returns `None` if `now` is outdated, or is empty, because a
+    /// group member needs a subscription.
+    pub(super) fn update_topics(&mut self, now: Self) -> Option<BTreeSet<&str>> {
+        if now.applied < self.applied || now.topic_ids.is_empty() {
+            return None;
+        }
+        *self = now;
+        Some(self.topic_ids.keys().map(|partition| &*partition.topic).collect())
     }
 
     /// Changes the consumer's assignment to the partitions in `now`. New partitions are read from their start. Returns

@@ -1,5 +1,6 @@
 //! Parses a line of JSON into a record. This is the inverse of [`crate::format::record_json`].
 
+use super::kcat;
 use crate::time;
 use anyhow::{Context as _, anyhow, bail};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
@@ -26,8 +27,22 @@ impl<'a> JsonRecord<'a> {
         if line.windows(3).any(|bytes| bytes == b"}\r{") {
             bail!(r"the lines end in CR without LF: add -D '\r'");
         }
-        serde_json::from_slice(line)
-            .context(r#"the line is not a JSON object such as {"key": "k", "value": "v"}"#)
+        let record: Self = serde_json::from_slice(line)
+            .context(r#"the line is not a JSON object such as {"key": "k", "value": "v"}"#)?;
+        if record.0.contains_key("payload") { record.rename_kcat_fields() } else { Ok(record) }
+    }
+
+    /// Converts the fields that `kcat -J` prints to those of `consume -o json`.
+    fn rename_kcat_fields(mut self) -> anyhow::Result<Self> {
+        for (theirs, ours) in [("payload", "value"), ("ts", "timestamp")] {
+            if let Some(written) = self.0.remove(theirs)
+                && self.0.insert(ours.to_owned(), written).is_some()
+            {
+                bail!("the JSON object has both {theirs} and {ours}: give only one");
+            }
+        }
+        let _ = (self.take("tstype"), self.take("broker"));
+        Ok(self)
     }
 
     pub(super) fn fill(mut self, mut record: Record) -> anyhow::Result<Record> {
@@ -42,8 +57,7 @@ impl<'a> JsonRecord<'a> {
             partition.context("the `partition` field is not a non-negative integer")?.map(PartitionIndex);
         record.timestamp = self.take("timestamp").map(timestamp).transpose()?;
         if let Some(written) = self.take("headers") {
-            let expected =
-                r#"the headers are neither {"NAME": "VALUE"} nor [{"name": "NAME", "value": "VALUE"}]"#;
+            let expected = r#"the headers are neither {"NAME": "VALUE"} nor [{"name": "NAME", "value": "VALUE"}] nor ["NAME", "VALUE"]"#;
             record.headers.extend(headers(written).context(expected)?);
         }
         // Ignore the fields that say where the record was consumed from.
@@ -107,6 +121,9 @@ fn headers(written: &str) -> anyhow::Result<Vec<Header>> {
             Ok(Header { name, value: unless_null(value).map(text).transpose()?.map(Bytes::from) })
         };
         return named.into_iter().map(header).collect();
+    }
+    if let Ok(alternating) = serde_json::from_str(written) {
+        return kcat::headers(alternating);
     }
     let header = |mut fields: JsonRecord<'_>| {
         // Kafka calls a header's name its key.

@@ -2,6 +2,7 @@
 
 use super::input::InputArgs;
 use super::json::JsonRecord;
+use super::kcat::KcatRecord;
 use crate::schema::codec::Codec;
 use crate::time;
 use crate::topic::parse_config;
@@ -25,8 +26,8 @@ pub(super) struct RecordArgs {
     #[arg(long, short = 'K', value_name = "SEPARATOR", value_parser = crate::format::parse_delimiter)]
     key_separator: Option<Bytes>,
     /// Each line is an object with `value` (null: a tombstone) and any of `key`, `headers`, `timestamp` and
-    /// `partition`, as `consume -o json` prints them. Headers may be an object, too; a key or value that is not a
-    /// string is sent as its JSON.
+    /// `partition`, as `consume -o json` prints them. The output of `kcat -J` works too. Headers may be an object; a key
+    /// or value that is not a string is sent as its JSON.
     #[arg(long, conflicts_with = "key_separator")]
     pub(super) json: bool,
     /// With --json: partition by key, ignoring the `partition` field.
@@ -90,7 +91,10 @@ impl RecordArgs {
             .fold(Record::to(topic.clone()), |record, (name, value)| record.header(name, value.clone()));
         let mut record = match (self.json, codec) {
             (true, Some(_)) => JsonRecord::parse(&line)?.fill_for_schema(blank)?,
-            (true, None) => JsonRecord::parse(&line)?.fill(blank)?,
+            (true, None) => match KcatRecord::parse_binary(&line) {
+                Some(binary) => binary.fill(blank)?,
+                None => JsonRecord::parse(&line)?.fill(blank)?,
+            },
             (false, _) => self.split(line, blank),
         };
         record.partition =

@@ -3,6 +3,7 @@
 //! A byte order mark is removed. The other two only cause a warning, once per file, because a record may hold any
 //! bytes.
 
+use super::kcat::KcatRecord;
 use crate::lines::Lines;
 use crate::output::note;
 use bytes::Bytes;
@@ -53,6 +54,9 @@ impl<R: Read> TextLines<R> {
             line = line.slice(BYTE_ORDER_MARK.len()..);
         }
         if !self.has_warned_of_encoding && str::from_utf8(&line).is_err() {
+            if is_json && KcatRecord::parse_binary(&line).is_some() {
+                return Ok(line);
+            }
             if is_json {
                 return Err(invalid("the line is not valid UTF-8: save the input as UTF-8".to_owned()));
             }
