@@ -1,0 +1,18 @@
+# Builds the image from source: docker build -t raftline .
+# tools/package/Dockerfile builds the same image from a binary that was compiled outside a container.
+FROM rust:1.95-bookworm AS build
+WORKDIR /src
+COPY . .
+RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/src/target,sharing=locked \
+    image=$(tools/package/static) && cp -r "$image" /image
+
+FROM scratch
+COPY --from=build /image/raftline /usr/bin/raftline
+COPY --from=build --chown=10001:10001 /image/empty /var/lib/raftline
+USER 10001:10001
+# A subdirectory, because root may own the volume and the broker must be able to restrict its data directory.
+ENV RAFTLINE_DATA_DIR=/var/lib/raftline/data PATH=/usr/bin
+VOLUME /var/lib/raftline
+EXPOSE 9092 9192 9292
+ENTRYPOINT ["raftline"]
+CMD ["broker"]

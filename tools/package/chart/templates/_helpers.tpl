@@ -1,0 +1,159 @@
+{{/* At most 42 characters, which leaves room for the suffixes of Services, Jobs and pods. */}}
+{{- define "raftline.name" -}}
+{{- $ofRelease := contains "raftline" .Release.Name | ternary .Release.Name (printf "%s-raftline" .Release.Name) -}}
+{{- .Values.fullnameOverride | default $ofRelease | trunc 42 | trimSuffix "-" -}}
+{{- end }}
+
+{{/* The domain of the brokers' host names. */}}
+{{- define "raftline.domain" -}}
+{{ include "raftline.name" . }}-headless.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end }}
+
+{{- define "raftline.labels" -}}
+app.kubernetes.io/name: raftline
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
+app.kubernetes.io/managed-by: {{ .Release.Service }}
+helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
+{{- end }}
+
+{{/* Selects the brokers, but not the hooks' pods. */}}
+{{- define "raftline.selector" -}}
+app.kubernetes.io/name: raftline
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+app.kubernetes.io/component: broker
+{{- end }}
+
+{{/* The number of brokers in the installed StatefulSet. Empty if there is none, or if Helm has no access to Kubernetes. */}}
+{{- define "raftline.installedReplicas" -}}
+{{- lookup "apps/v1" "StatefulSet" .Release.Namespace (include "raftline.name" .) | dig "spec" "replicas" "" -}}
+{{- end }}
+
+{{/* The pod settings that brokers and hooks share. */}}
+{{- define "raftline.pod" -}}
+# Service links would add variables such as RAFTLINE_PORT, which look like broker options.
+enableServiceLinks: false
+automountServiceAccountToken: false
+securityContext: {{- toYaml .Values.podSecurityContext | nindent 2 }}
+{{- range $key := list "serviceAccountName" "priorityClassName" "nodeSelector" "tolerations" }}
+{{- with get $.Values $key }}
+{{ $key }}: {{ toJson . }}
+{{- end }}
+{{- end }}
+{{- with .Values.image.pullSecrets }}
+imagePullSecrets:
+  {{- range . }}
+  - name: {{ quote . }}
+  {{- end }}
+{{- end }}
+{{- end }}
+
+{{- define "raftline.container" -}}
+image: "{{ required "set image.repository to the repository to which you pushed Raftline's image" .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+securityContext: {{- toYaml .Values.securityContext | nindent 2 }}
+terminationMessagePolicy: FallbackToLogsOnError
+{{- end }}
+
+{{/* The variables with which the CLI finds the cluster and logs in. */}}
+{{- define "raftline.cliEnv" -}}
+{{- $brokers := list }}
+{{- range until (int .Values.initialReplicas) }}
+{{- $brokers = append $brokers (printf "%s-%d.%s:9192" (include "raftline.name" $) . (include "raftline.domain" $)) }}
+{{- end -}}
+- name: RAFTLINE_BROKERS
+  value: {{ join "," $brokers }}
+{{- if .Values.tls.secretName }}
+- name: RAFTLINE_CA_CERT
+  value: /etc/raftline/tls/ca.crt
+{{- end }}
+{{- if .Values.sasl.enabled }}
+- name: RAFTLINE_CLIENT_CERT
+  value: /etc/raftline/admin/tls.crt
+{{- end }}
+{{- end }}
+
+{{/* The options of every broker. They must not depend on `replicas`, or scaling would restart all brokers. */}}
+{{- define "raftline.config" -}}
+{{- $name := include "raftline.name" . }}
+{{- $domain := include "raftline.domain" . }}
+{{- $host := printf "%s-{id-1}.%s" $name $domain }}
+{{- $scheme := .Values.sasl.enabled | ternary "sasl+tls" (empty .Values.tls.secretName | ternary "plaintext" "tls") }}
+{{- $listen := printf "%s://%s" $scheme .Values.listenAddress -}}
+cluster: {{ quote $name }}
+hostname-pattern: "{{ $name }}-{id-1}"
+data-dir: /var/lib/raftline/data
+rejoin-after-removal: true
+peer:
+  {{- range until (int .Values.initialReplicas) }}
+  - "{{ add1 . }}={{ $name }}-{{ . }}.{{ $domain }}:9192"
+  {{- end }}
+grpc: "{{ $listen }}:9192"
+advertise-grpc: "{{ $host }}:9192"
+http: "{{ $listen }}:9292"
+advertise-http: "{{ $host }}:9292"
+kafka:
+  - "INTERNAL={{ $listen }}:9092"
+  {{- if .Values.external.enabled }}
+  - "EXTERNAL={{ $listen }}:9094"
+  {{- end }}
+advertise-kafka:
+  - "INTERNAL={{ $host }}:9092"
+  {{- with .Values.external }}
+  {{- if and .enabled (eq .type "NodePort") }}
+  - "EXTERNAL={{ .host | default "$(HOST_IP)" }}:{id+{{ sub (int .firstNodePort) 1 }}}"
+  {{- else if .enabled }}
+  - "EXTERNAL={{ .host }}:{{ int .port }}"
+  {{- end }}
+  {{- end }}
+{{- if .Values.rack.podLabel }}
+rack-file: /etc/raftline/pod/rack
+{{- end }}
+{{- if .Values.tls.secretName }}
+tls-cert: /etc/raftline/tls/tls.crt
+tls-key: /etc/raftline/tls/tls.key
+tls-ca: /etc/raftline/tls/ca.crt
+peer-tls: required
+peer-tls-name: "*.{{ $domain }}"
+{{- end }}
+{{- if .Values.sasl.enabled }}
+acls: {{ quote .Values.sasl.acls }}
+super-users: {{ join ";" .Values.sasl.superUsers | quote }}
+{{- else }}
+insecure-listen: true
+{{- end }}
+{{- end }}
+
+{{/* Rejects the combinations of values that the schema cannot explain. */}}
+{{- define "raftline.validate" -}}
+{{- $initial := int .Values.initialReplicas }}
+{{- if lt (int .Values.replicas) $initial }}
+{{- fail (printf "replicas must be at least initialReplicas (%d). For a new cluster with one broker, set both to 1" $initial) }}
+{{- end }}
+{{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "raftline.name" .) }}
+{{- range dig "spec" "volumeClaimTemplates" list $installed }}
+{{- $before := dig "metadata" "annotations" "raftline/initial-replicas" $initial . | int }}
+{{- if ne $before $initial }}
+{{- fail (printf "initialReplicas must stay %d, because other initial brokers could form a second cluster. To scale, change replicas" $before) }}
+{{- end }}
+{{- end }}
+{{- with .Values.sasl }}
+{{- if and .enabled (not (and $.Values.tls.secretName .adminSecretName)) }}
+{{- fail "sasl.enabled needs tls.secretName and sasl.adminSecretName, because brokers and hooks log in with certificates" }}
+{{- end }}
+{{- if and (not .enabled) (or .usersSecretName .adminSecretName) }}
+{{- fail "a Secret is set under sasl, but no login would be required: set sasl.enabled=true" }}
+{{- end }}
+{{- end }}
+{{- with .Values.external }}
+{{- if and .enabled (not $.Values.sasl.enabled) (not .allowUnauthenticated) }}
+{{- fail "external.enabled would let anyone who can reach the Services read and delete topics: set sasl.enabled, or external.allowUnauthenticated" }}
+{{- end }}
+{{- if and .enabled (eq .type "LoadBalancer") (not (contains "{id" .host)) }}
+{{- fail "external.type=LoadBalancer needs a different host for each broker: set external.host to a name such as kafka-{id}.example.com" }}
+{{- end }}
+{{- end }}
+{{- if and .Values.monitoring.serviceMonitor .Values.sasl.enabled (not .Values.monitoring.basicAuthSecretName) }}
+{{- fail "with sasl.enabled, Prometheus must log in: set monitoring.basicAuthSecretName" }}
+{{- end }}
+{{- end }}

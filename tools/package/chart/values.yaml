@@ -1,0 +1,112 @@
+# docs/kubernetes.md explains these values.
+
+image:
+  # Required. The repository to which you pushed the image.
+  repository: ""
+  # Default: the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+# The number of brokers. Change it with `helm upgrade`, because `kubectl scale` does not drain brokers.
+replicas: 3
+# The number of brokers that form the cluster, and the minimum for `replicas`. It cannot be changed after the installation.
+initialReplicas: 3
+
+# Default: the release name, followed by "-raftline" unless it contains that word.
+fullnameOverride: ""
+clusterDomain: cluster.local
+# The address that the listeners bind to. Use "[::]" for IPv6.
+listenAddress: 0.0.0.0
+
+# Broker options from docs/configuration.md. They override the options that the chart sets.
+config:
+  # Raise this together with the CPU request. Without it, a broker starts one shard per core of its Kubernetes node.
+  shards: 1
+
+storage:
+  size: 20Gi
+  # Default: the cluster's default storage class.
+  className: ""
+
+rack:
+  # A pod label that holds the broker's rack, such as topology.kubernetes.io/zone.
+  podLabel: ""
+
+tls:
+  # A Secret with tls.crt, tls.key and ca.crt. It enables TLS on every listener and between the brokers.
+  secretName: ""
+
+sasl:
+  # Requires a login on every listener. Needs tls.secretName and adminSecretName.
+  enabled: false
+  # A Secret with the tls.crt and tls.key of a client certificate. The hooks and `kubectl exec` log in with it.
+  adminSecretName: ""
+  # Must include the subject of that certificate.
+  superUsers: ["User:CN=admin"]
+  # A Secret whose keys are user names and whose values are passwords.
+  usersSecretName: ""
+  # "off", "log" or "enforce".
+  acls: enforce
+
+# A Kafka listener for clients outside Kubernetes, with one Service per broker.
+external:
+  enabled: false
+  # NodePort or LoadBalancer.
+  type: NodePort
+  # The host to which clients connect, such as "kafka-{id}.example.com". Default for NodePort: the IP address of the pod's node.
+  host: ""
+  # NodePort: the port of broker 1. Each further broker uses the next port.
+  firstNodePort: 31092
+  # LoadBalancer: the port of every broker.
+  port: 9094
+  # Annotations of each Service. {id} in a value is replaced by the broker's id.
+  annotations: {}
+  # Allows external access although sasl.enabled is false.
+  allowUnauthenticated: false
+
+# Both resources need the Prometheus Operator.
+monitoring:
+  serviceMonitor: false
+  prometheusRule: false
+  # Labels by which your Prometheus selects them.
+  labels: {}
+  interval: 30s
+  # With SASL: a Secret with the username and password of a user that may describe the cluster.
+  basicAuthSecretName: ""
+
+hooks:
+  # How long a hook waits for the brokers to start. Moving replicas is limited only by Helm's --timeout.
+  waitSeconds: 600
+  resources:
+    requests: {cpu: 50m, memory: 64Mi}
+
+resources:
+  requests: {cpu: "1", memory: 2Gi}
+
+# Whether brokers run on different nodes: "required", "preferred" or "none".
+podAntiAffinity: required
+podDisruptionBudget: true
+nodeAffinity: {}
+nodeSelector: {}
+tolerations: []
+topologySpreadConstraints: []
+priorityClassName: ""
+serviceAccountName: ""
+podLabels: {}
+podAnnotations: {}
+extraVolumes: []
+extraVolumeMounts: []
+
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 10001
+  runAsGroup: 10001
+  fsGroup: 10001
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
