@@ -9,17 +9,18 @@ use crate::redis::cell::{Cell, Kind, score_position};
 use crate::redis::database::{Database, Failure};
 use crate::redis::store::Collection;
 use alloc::format;
+use alloc::string::String;
 use alloc::vec;
 use alloc::vec::Vec;
 
 pub(super) fn combine(Call { db, args, out }: Call<'_>, operation: SetOperation) -> Done {
-    let (members, has_scores) = evaluate(read_inputs(db, args, 1)?, operation)?;
+    let (members, has_scores) = evaluate(read_inputs(db, args, 1)?, operation, format_signed)?;
     Layout::of_option(has_scores, out).write(out, Kind::SortedSet, members.len(), members.iter());
     Ok(())
 }
 
 pub(super) fn store(call: Call<'_>, operation: SetOperation) -> Done {
-    let (members, false) = evaluate(read_inputs(call.db, call.args, 2)?, operation)? else {
+    let (members, false) = evaluate(read_inputs(call.db, call.args, 2)?, operation, format_score)? else {
         return Err(SYNTAX);
     };
     scores::store(call, &members)
@@ -29,6 +30,11 @@ pub(super) fn count_intersection(Call { db, args, out }: Call<'_>) -> Done {
     let (sets, options) = read_inputs(db, args, 1)?;
     out.count(parse_limit(options)?.min(SetOperation::Intersection.members(&sets).len()));
     Ok(())
+}
+
+/// Formats a score that is returned without being stored. Redis keeps the sign of such a zero.
+fn format_signed(score: f64) -> String {
+    if score == 0.0 && score.is_sign_negative() { "-0".into() } else { format_score(score) }
 }
 
 /// The input sets of a command, and the options after their keys.
@@ -46,7 +52,11 @@ fn read_inputs<'a>(db: &'a Database, args: &'a [&'a [u8]], count_at: usize) -> R
 }
 
 /// Returns the members of the result in order, and whether `WITHSCORES` was given.
-fn evaluate((sets, mut options): Inputs<'_>, operation: SetOperation) -> Result<(Vec<Cell>, bool), Failure> {
+fn evaluate(
+    (sets, mut options): Inputs<'_>,
+    operation: SetOperation,
+    format: fn(f64) -> String,
+) -> Result<(Vec<Cell>, bool), Failure> {
     let sum: fn(f64, f64) -> f64 = |left, right| left + right;
     let (mut weights, mut aggregate, mut has_scores) = (vec![1.0; sets.len()], sum, false);
     let is_weighted = operation != SetOperation::Difference;
@@ -60,7 +70,9 @@ fn evaluate((sets, mut options): Inputs<'_>, operation: SetOperation) -> Result<
         } else {
             let (name, rest) =
                 rest.split_first().filter(|_| is_weighted && is(word, "aggregate")).ok_or(SYNTAX)?;
-            let known = [("sum", sum), ("min", f64::min), ("max", f64::max)];
+            let min = |first: f64, next: f64| if next < first { next } else { first };
+            let max = |first: f64, next: f64| if next > first { next } else { first };
+            let known = [("sum", sum), ("min", min), ("max", max)];
             (aggregate, options) = (known.into_iter().find(|(it, _)| is(name, it)).ok_or(SYNTAX)?.1, rest);
         }
     }
@@ -74,7 +86,7 @@ fn evaluate((sets, mut options): Inputs<'_>, operation: SetOperation) -> Result<
             Some(zero_if_nan(weight * if cell.payload().is_empty() { 1.0 } else { cell.score() }))
         });
         let score = terms.reduce(|total, term| zero_if_nan(aggregate(total, term))).unwrap_or(0.0);
-        Cell::new(score_position(score), member.name(), [format_score(score).as_bytes(), &[]])
+        Cell::new(score_position(score), member.name(), [format(score).as_bytes(), &[]])
     };
     let mut members: Vec<Cell> = operation.members(&sets).into_iter().map(scored).collect();
     members.sort_unstable_by(|left, right| (left.position, left.name()).cmp(&(right.position, right.name())));
