@@ -327,7 +327,12 @@ pub(crate) async fn delete_offsets(
         responses.push(answer.with_error_code(error).with_error_message(why));
     }
     let response = DeleteShareGroupOffsetsResponse::default();
-    match listener.broker.shares.delete_offsets(&request.group_id, &names).await {
+    let done = if names.is_empty() {
+        Ok(())
+    } else {
+        listener.broker.shares.delete_offsets(&request.group_id, &names).await
+    };
+    match done {
         Ok(()) => response.with_responses(responses),
         Err(failure) => {
             response.with_error_code(code(&failure)).with_error_message(Some(text(failure.message)))

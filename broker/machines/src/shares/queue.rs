@@ -160,6 +160,8 @@ impl Queue {
             (ReadResult::Batches(batches), ReadTarget::Records(wanted)) => {
                 self.cache.reload(read.number, wanted, batches, &mut self.records);
             }
+            // The queue may have passed the reported end since, by another read.
+            (ReadResult::OutOfRange { start, .. }, _) if read.from < start => self.confine(start, u64::MAX),
             (ReadResult::OutOfRange { start, end }, _) => self.confine(start, end),
         }
     }

@@ -229,7 +229,9 @@ impl ShareGroups {
             let found = match self.fetch(group, offset, Isolation::ReadUncommitted, (1, Duration::ZERO)).await
             {
                 Ok(found) => found,
-                Err(FetchError::OffsetOutOfRange { start_offset, high_watermark, .. }) => {
+                Err(FetchError::OffsetOutOfRange { start_offset, high_watermark, .. })
+                    if start_offset <= high_watermark =>
+                {
                     offset = offset.max(start_offset.0).min(high_watermark.0);
                     continue;
                 }

@@ -61,6 +61,10 @@ impl Queue {
                     self.archive(offset, deliveries, Cause::Rejected);
                 }
                 Verdict::Renew => self.lock(now, holder, offset, deliveries),
+                Verdict::Return => {
+                    self.records
+                        .set(offset, Some(Slot { deliveries: deliveries - 1, status: Status::Available }));
+                }
             }
         }
         Ok(())

@@ -65,6 +65,8 @@ pub enum Verdict {
     Reject,
     /// Restarts the locks.
     Renew,
+    /// Undoes the delivery of records that the consumer has prefetched but not processed.
+    Return,
 }
 
 /// Work that the caller performs for a queue, concurrently with other tasks.
