@@ -30,6 +30,7 @@ mod quorum_durable;
 mod redis;
 mod retention;
 mod schemas;
+mod shares;
 mod tables;
 mod vote_durable;
 mod watermark;
@@ -103,6 +104,7 @@ impl Default for Checks {
                 Box::<groups::ConsumerGroupSafety>::default(),
                 Box::<tables::TableSafety>::default(),
                 Box::<redis::RedisSafety>::default(),
+                Box::<shares::ShareSafety>::default(),
                 Box::new(isolation::ReadIsolation),
                 Box::<hanging::NothingHangs>::default(),
                 Box::<atomicity::Atomicity>::default(),

@@ -33,6 +33,9 @@ pub struct SimArgs {
     /// Run only seeds that have a Redis table.
     #[arg(long)]
     redis: bool,
+    /// Run only seeds that have a share group.
+    #[arg(long)]
+    shares: bool,
     /// Run only seeds that include this fault.
     #[arg(long, value_name = "FAULT")]
     with: Option<Fault>,
@@ -111,6 +114,7 @@ fn run_campaign(sim: &SimArgs) -> ExitCode {
         (!sim.moving || Plan::draw(*seed).upkeep.moving.is_some())
             && (!sim.transactions || Plan::draw(*seed).transactions.is_some())
             && (!sim.redis || Plan::draw(*seed).upkeep.redis.is_some())
+            && (!sim.shares || Plan::draw(*seed).upkeep.shares.is_some())
             && sim.with.is_none_or(|fault| Plan::draw(*seed).has(fault))
     });
     let chosen = chosen.take(usize::try_from(seeds).unwrap_or(usize::MAX));
@@ -121,7 +125,7 @@ fn run_campaign(sim: &SimArgs) -> ExitCode {
     let spent = begun.elapsed().as_secs_f64();
     println!("took {spent:.1} s, {:.1} seeds per second", f64_of(summary.seeds()) / spent);
     // A filtered set of seeds need not reach every mark.
-    let is_filtered = sim.with.is_some() || sim.moving || sim.transactions || sim.redis;
+    let is_filtered = sim.with.is_some() || sim.moving || sim.transactions || sim.redis || sim.shares;
     match summary.failure_reason().filter(|_| !is_filtered || !summary.bad.is_empty()) {
         Some(complaint) => {
             println!("RED: {complaint}");

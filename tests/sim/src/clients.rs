@@ -11,6 +11,7 @@ pub mod reassigner;
 pub mod record_deleter;
 pub mod redis_user;
 pub mod schema_registrar;
+pub mod share_consumer;
 pub mod table_user;
 pub mod topic_admin;
 pub mod transactional_app;
@@ -23,6 +24,7 @@ use bytes::Bytes;
 use raftline_executor::payload::OutReply;
 use raftline_machines::consumer_groups::types::{Answer, GroupRequest};
 use raftline_machines::redis::RegionAnswer;
+use raftline_machines::shares::queue::AcquiredRange;
 use raftline_machines::tables::{Operation, TableAnswer};
 use raftline_machines::transactions::types::TransactionAnswer;
 use raftline_proto::entry::BatchInfo;
@@ -74,6 +76,8 @@ pub enum Request {
     Table(Box<Operation>),
     /// Send a request to a replica of a Redis table's region.
     Region(Box<redis_user::RegionCall>),
+    /// Acknowledge and fetch records of the share group.
+    Share(Box<share_consumer::ShareCall>),
     /// Send a transactional producer's request to its coordinator or to a partition.
     Transactional(Box<transactional_app::TransactionalRequest>),
 }
@@ -98,6 +102,8 @@ pub enum Response {
     Table(TableAnswer),
     /// A reply from a replica of a Redis table's region.
     Region(RegionAnswer),
+    /// The records that a share group's consumer has acquired.
+    Share(Vec<AcquiredRange>),
     /// A reply from a transaction coordinator, or its refusal to verify a write.
     Transaction(TransactionAnswer),
 }
@@ -184,6 +190,8 @@ pub enum Client {
     TableUser(table_user::TableUser),
     /// Reads, writes or splits a Redis table.
     RedisUser(Box<redis_user::RedisUser>),
+    /// Takes part in a share group.
+    ShareConsumer(share_consumer::ShareConsumer),
     /// Writes to several partitions in transactions.
     TransactionalApp(Box<transactional_app::TransactionalApp>),
 }
@@ -204,6 +212,7 @@ impl Client {
             Self::Member(member) => member.wake(around, wishes),
             Self::TableUser(user) => user.wake(around, wishes),
             Self::RedisUser(user) => user.wake(around, wishes),
+            Self::ShareConsumer(consumer) => consumer.wake(around, wishes),
             Self::TransactionalApp(app) => app.wake(around, wishes),
         }
     }
@@ -222,14 +231,19 @@ impl Client {
         if let Self::RedisUser(user) = self {
             return user.on_response(tag, response, around, wishes);
         }
+        if let Self::ShareConsumer(consumer) = self {
+            return consumer.on_response(tag, response, around, wishes);
+        }
         let (reply, answer, of_table) = match response {
             Some(Response::Shard(reply)) => (Some(reply), None, None),
             Some(Response::Group(answer)) => (None, Some(answer), None),
             Some(Response::Table(answer)) => (None, None, Some(answer)),
-            Some(Response::Transaction(_) | Response::Region(_)) | None => (None, None, None),
+            Some(Response::Transaction(_) | Response::Region(_) | Response::Share(_)) | None => {
+                (None, None, None)
+            }
         };
         match self {
-            Self::TransactionalApp(_) | Self::RedisUser(_) => {}
+            Self::TransactionalApp(_) | Self::RedisUser(_) | Self::ShareConsumer(_) => {}
             Self::TableUser(user) => user.on_response(tag, of_table, around, wishes),
             Self::Member(member) => member.on_response(tag, answer, around, wishes),
             Self::Producer(producer) => producer.on_response(tag, reply, around, wishes),

@@ -221,10 +221,20 @@ pub enum Mark {
     SplitCommitFailed,
     /// A region's leader failed while it deleted cells that a split had copied.
     SplitCleanupFailed,
+    /// A share group's consumer acknowledged a record that it did not hold.
+    AcknowledgementRefused,
+    /// A new queue loaded unfinished records from the share coordinator.
+    UnfinishedRecordsTakenOver,
+    /// The share coordinator refused the write of a queue that had been replaced.
+    QueueFenced,
+    /// Records were deleted before a share group had finished them.
+    RetentionPassedQueue,
+    /// A dead letter was committed.
+    DeadLetterWritten,
 }
 
 /// Every situation that the simulator must cover, in declaration order. [`Marks`] indexes its counters in this order.
-pub const ALL: [Mark; 105] = [
+pub const ALL: [Mark; 110] = [
     Mark::FollowerTruncates,
     Mark::OldTermPendingAtElection,
     Mark::TornTailCut,
@@ -330,6 +340,11 @@ pub const ALL: [Mark; 105] = [
     Mark::SplitCompletionFailed,
     Mark::SplitCommitFailed,
     Mark::SplitCleanupFailed,
+    Mark::AcknowledgementRefused,
+    Mark::UnfinishedRecordsTakenOver,
+    Mark::QueueFenced,
+    Mark::RetentionPassedQueue,
+    Mark::DeadLetterWritten,
 ];
 
 /// How often each situation occurred that the simulator must cover.

@@ -4,7 +4,7 @@
 mod machines;
 mod topology;
 
-pub use machines::{Grouping, RedisLoad, TableLoad, TransactionLoad};
+pub use machines::{Grouping, RedisLoad, ShareLoad, TableLoad, TransactionLoad};
 
 use std::time::Duration;
 
@@ -184,6 +184,7 @@ pub struct Upkeep {
     pub table: Option<TableLoad>,
     /// The settings of a sharded Redis table with its own clients, if there is one.
     pub redis: Option<RedisLoad>,
+    pub shares: Option<ShareLoad>,
 }
 
 /// The settings for creating and altering extra topics that have no producers.
@@ -202,6 +203,7 @@ impl Upkeep {
         self.erasures.is_some()
             || self.table.is_some()
             || self.redis.is_some()
+            || self.shares.is_some()
             || self.configs.iter().any(|configs| !configs.is_empty())
     }
 
@@ -266,6 +268,7 @@ impl Plan {
         plan.draw_table(&mut Random::from_seed(seed ^ 0x7ab1));
         plan.draw_transactions(&mut Random::from_seed(seed ^ 0x7a45));
         plan.draw_redis(&mut Random::from_seed(seed ^ 0x4ed1));
+        plan.draw_shares(&mut Random::from_seed(seed ^ 0x5a4e));
         plan
     }
 

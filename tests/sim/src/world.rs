@@ -29,6 +29,8 @@ mod readmission;
 mod redis;
 mod requests;
 mod retention;
+mod share_relay;
+mod shares;
 mod tables;
 mod transaction_coordinators;
 mod transaction_relay;
@@ -102,6 +104,8 @@ pub struct World {
     final_reads: committed_reads::FinalReads,
     /// The time at which the faults stopped, or `None` while they continue.
     faults_ended_at: Option<Monotonic>,
+    /// Whether the cluster has recovered. The share group's consumers then stop, so that it can become idle.
+    has_recovered: bool,
     rng: Random,
 }
 
@@ -182,6 +186,10 @@ pub(super) enum Step {
     MachineInput { life: Life, group: GroupId, number: u64, input: MachineInput },
     /// A step of a transactional write or a marker reaches a node.
     Hop { to: NodeId, hop: Box<transaction_relay::Hop>, straggles: bool },
+    /// An input reaches a share group's queue.
+    QueueInput { life: Life, number: u64, input: Box<shares::QueueInput> },
+    /// A queue's call reaches a node.
+    QueueHop { to: NodeId, hop: Box<share_relay::QueueHop> },
     /// A client's timer fires.
     Client { client: usize, at: Monotonic },
     /// The fault at this index in the plan's list of faults is injected.
@@ -251,6 +259,7 @@ impl World {
             first_markers: BTreeMap::new(),
             final_reads: BTreeMap::new(),
             faults_ended_at: None,
+            has_recovered: false,
             rng,
             plan,
             recovering: None,
@@ -328,6 +337,8 @@ impl World {
             Step::MachineInput { life, group, number, input } => {
                 self.deliver_to_machine(life, group, number, input)
             }
+            Step::QueueInput { life, number, input } => self.deliver_to_queue(life, number, *input),
+            Step::QueueHop { to, hop } => self.on_queue_hop(to, hop),
             Step::Client { client, at } => self.wake_client(client, at),
             Step::Fault(fault) => self.inject_fault(fault),
             Step::FailLeader(life, group) => self.fail_leader(life, group),
@@ -351,6 +362,12 @@ impl World {
     /// Returns the ids of all nodes, running or not.
     pub(super) fn ids(&self) -> Vec<NodeId> {
         self.nodes.keys().copied().collect()
+    }
+
+    /// Returns when to check a paused node again, or `None` if it runs. The pause ends early if the faults stop.
+    fn resumes_at(&self, node: NodeId) -> Option<Monotonic> {
+        let (until, now) = (self.nodes.get(&node)?.paused_until, self.heap.now());
+        (until > now).then(|| until.min(now + Duration::from_millis(50)))
     }
 
     fn trace(&mut self, place: Place, what: &'static str, digest: u64, detail: impl FnOnce() -> String) {

@@ -363,7 +363,9 @@ fn verdict(response: Option<&Response>) -> StepResult {
             Err(GroupError::InvalidTxnState) => StepResult::Failed,
             Ok(_) | Err(_) => StepResult::Retry(None),
         },
-        Some(Response::Shard(_) | Response::Table(_) | Response::Region(_)) => StepResult::Impossible,
+        Some(Response::Shard(_) | Response::Table(_) | Response::Region(_) | Response::Share(_)) => {
+            StepResult::Impossible
+        }
     }
 }
 

@@ -1,4 +1,4 @@
-//! The parts of a plan that concern state machines: consumer groups, tables and transactions.
+//! The parts of a plan that concern state machines: consumer groups, share groups, tables and transactions.
 
 use std::time::Duration;
 
@@ -46,6 +46,18 @@ pub struct RedisLoad {
     pub fails_leaders: bool,
     /// Whether a key of each hash tag has a time to live.
     pub has_expiry: bool,
+}
+
+/// The settings of a share group and its consumers.
+#[derive(Clone, Copy, Debug)]
+pub struct ShareLoad {
+    pub consumers: u64,
+    /// The mean pause between two requests of a consumer.
+    pub pause: Duration,
+    pub lock: Duration,
+    pub backoff: Duration,
+    pub deliveries_max: u16,
+    pub unfinished_max: usize,
 }
 
 /// The settings of the transactional applications, which write to all topics of the plan.
@@ -105,6 +117,24 @@ impl Plan {
         });
         let interval = rng.span(Duration::from_millis(100), Duration::from_millis(500));
         self.timings.retention_interval = self.timings.retention_interval.min(interval);
+    }
+
+    /// In some runs, adds a share group that reads the first partition.
+    pub(super) fn draw_shares(&mut self, rng: &mut Random) {
+        if self.is_watched || !rng.hit(Odds::percent(25)) {
+            return;
+        }
+        // A record that is delayed while a clock is far ahead would not become due within the run.
+        let backoff_ms =
+            if self.has(Fault::ClockJump) { 0 } else { *rng.pick(&[0, 20, 150]).expect("not empty") };
+        self.upkeep.shares = Some(ShareLoad {
+            consumers: rng.between(2, 4),
+            pause: rng.span(Duration::from_millis(30), Duration::from_millis(200)),
+            lock: rng.span(Duration::from_millis(200), Duration::from_millis(800)),
+            backoff: Duration::from_millis(backoff_ms),
+            deliveries_max: *rng.pick(&[2, 3, 5]).expect("not empty"),
+            unfinished_max: *rng.pick(&[50, 300, 2000]).expect("not empty"),
+        });
     }
 
     fn draw_grouping(&self, rng: &mut Random) -> Grouping {

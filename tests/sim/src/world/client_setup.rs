@@ -80,6 +80,7 @@ impl World {
             .chain(self.transaction_state_creation(replication))
             .chain(self.table_creation(replication))
             .chain(self.redis_creation(replication))
+            .chain(self.share_creations(replication))
             .collect();
         self.add_client(Client::Admin(Admin::new(commands)));
         self.add_client(Client::Admin(Admin::new([])));
@@ -94,6 +95,7 @@ impl World {
         self.add_members();
         self.add_table_users();
         self.add_redis_users();
+        self.add_share_consumers();
         if [Fault::LostDisk, Fault::LostMajority, Fault::LostBrokers, Fault::LostFounder]
             .into_iter()
             .any(|fault| self.plan.has(fault))

@@ -24,6 +24,7 @@ use raftline_shard::types::{
 use super::machines::MachineInput;
 use super::redis::REDIS_TOPIC;
 use super::requests::{FetchInfo, GroupCommit, Pending, RequestInfo, Requester, committed_by};
+use super::shares::DEAD_LETTERS;
 use super::{Step, World};
 use crate::clients::topic_admin::FIRST_EXTRA_TOPIC;
 use crate::clients::{Call, Client, ClientEnv, ClientOutput, Request, Response};
@@ -139,6 +140,7 @@ impl ClientPool {
             topic.id < FIRST_EXTRA_TOPIC
                 && InternalTopic::named(&topic.name).is_none()
                 && !is_table(&topic.configs)
+                && topic.name != DEAD_LETTERS
         };
         for topic in image.topics.iter().filter(is_used) {
             for partition in &topic.partitions {
@@ -274,7 +276,11 @@ impl World {
         };
         if matches!(
             ask,
-            Request::Group(_) | Request::Table(_) | Request::Region(_) | Request::Transactional(_)
+            Request::Group(_)
+                | Request::Table(_)
+                | Request::Region(_)
+                | Request::Share(_)
+                | Request::Transactional(_)
         ) && node.paused_until > now
         {
             // Hold the request until the node resumes, and keep later ones behind it.
@@ -347,6 +353,11 @@ impl World {
                 self.add_pending(request, asker(None), life, RequestInfo::Other);
                 self.ask_table(life, request, *operation);
                 return;
+            }
+            Request::Share(_) if self.has_recovered => return,
+            Request::Share(call) => {
+                self.add_pending(request, asker(None), life, RequestInfo::Other);
+                return self.on_share_call(life, request, &call);
             }
             Request::Region(call) => {
                 self.add_pending(request, asker(None), life, RequestInfo::Other);
@@ -445,7 +456,9 @@ impl World {
                 let (digest, asker) = match pending.asker {
                     Requester::Client { number, .. } => (number as u64, format!("client {number}")),
                     Requester::Machine { number, .. } => (number, "a state machine".to_owned()),
-                    Requester::Relay(_) | Requester::FinalRead(_) => (0, "a broker".to_owned()),
+                    Requester::Relay(_) | Requester::Share(_) | Requester::FinalRead(_) => {
+                        (0, "a broker".to_owned())
+                    }
                 };
                 let now = self.heap.now();
                 self.judge.trace.event(now, place, "refuse", digest, || format!("{asker}: {error:?}"));
@@ -502,6 +515,7 @@ impl World {
                 self.heap.push(at, Step::MachineInput { life, group, number, input });
             }
             Requester::Relay(relay) => self.relay_shard_reply(*relay, reply),
+            Requester::Share(relay) => self.relay_share_reply(*relay, reply),
             Requester::FinalRead(group) => self.on_final_read(life, group, &reply),
         }
     }

@@ -108,6 +108,7 @@ impl World {
             complaint = self.recovery_blocker();
         }
         let took = self.heap.now().since(begun);
+        self.has_recovered = true;
         self.read_every_replica();
         self.check_idle();
         self.judge.fact(&Fact::Settled);
@@ -193,6 +194,7 @@ impl World {
                 | Client::Member(_)
                 | Client::TableUser(_)
                 | Client::RedisUser(_)
+                | Client::ShareConsumer(_)
                 | Client::TransactionalApp(_)
                 | Client::Admin(_)
                 | Client::RecordDeleter(_)
@@ -220,6 +222,7 @@ impl World {
             .or_else(|| self.unsettled_table())
             .or_else(|| self.unsettled_region())
             .or_else(|| self.incomplete_transaction())
+            .or_else(|| self.unfinished_share_records())
     }
 
     fn lagging_replica(&mut self) -> Option<String> {

@@ -79,7 +79,7 @@ impl World {
         let (number, tag, commits) = match asker {
             Requester::Client { number, tag, commits } => (number, tag, commits),
             Requester::Relay(relay) => return self.relay_group_answer(*relay, answer),
-            Requester::Machine { .. } | Requester::FinalRead(_) => return,
+            Requester::Machine { .. } | Requester::Share(_) | Requester::FinalRead(_) => return,
         };
         if let (Some(commit), Ok(GroupResponse::Partitions(outcomes))) = (&commits, &answer)
             && outcomes.iter().all(|outcome| outcome.error.is_none())

@@ -12,6 +12,7 @@ use raftline_machines::consumer_groups::Groups;
 use raftline_machines::machine::{EncodedRecord, Freshness, Machine, RuntimeConfig};
 use raftline_machines::redis::Region;
 use raftline_machines::runtime::{Action, Actions, LogReply, LogRequest, Runtime, RuntimeEvent, Ticket};
+use raftline_machines::shares::ShareCoordinator;
 use raftline_machines::tables::Table;
 use raftline_machines::transactions::Transactions;
 use raftline_proto::ids::{GroupId, NodeId, PartitionIndex, Term};
@@ -21,6 +22,7 @@ use raftline_shard::image::{MetadataImage, TopicImage, Topics};
 use raftline_shard::types::{Event, FetchRequest, ProduceError, RequestId};
 
 use super::requests::{FetchInfo, RequestInfo, Requester};
+use super::shares::HostedQueue;
 use super::transaction_relay::Caller;
 use super::{Step, World};
 use crate::facts::Life;
@@ -61,6 +63,8 @@ pub struct Machines {
     pub(super) tables: BTreeMap<GroupId, HostedMachine<Table>>,
     pub(super) regions: BTreeMap<GroupId, HostedMachine<Region>>,
     pub(super) transactions: BTreeMap<GroupId, HostedMachine<Transactions>>,
+    pub(super) shares: BTreeMap<GroupId, HostedMachine<ShareCoordinator>>,
+    pub(super) queue: Option<HostedQueue>,
 }
 
 /// A replica's term, the leader that it knows, and its own role.
@@ -73,6 +77,7 @@ impl fmt::Debug for Machines {
             .keys()
             .chain(self.tables.keys())
             .chain(self.regions.keys())
+            .chain(self.shares.keys())
             .chain(self.transactions.keys());
         formatter.debug_list().entries(groups).finish()
     }
@@ -136,11 +141,21 @@ impl World {
         self.machines(life)?.roles.get(&group).and_then(|(_, leader, _)| *leader)
     }
 
+    /// Returns the term in which the process leads `group`, if it does.
+    pub(super) fn leads_in(&mut self, life: Life, group: GroupId) -> Option<Term> {
+        self.machines(life)?
+            .roles
+            .get(&group)
+            .and_then(|(term, _, role)| (*role == Role::Leader).then_some(*term))
+    }
+
     fn update_machines(&mut self, life: Life) {
         self.reconcile::<Groups>(life);
         self.reconcile::<Table>(life);
         self.reconcile::<Region>(life);
         self.reconcile::<Transactions>(life);
+        self.reconcile::<ShareCoordinator>(life);
+        self.supervise_queue(life);
     }
 
     /// Starts and stops machines to match the node's replicas, and reports topic and leader changes to them.
@@ -258,10 +273,12 @@ impl World {
             self.handle_input::<Region>(life, group, input, is_doubted);
         } else if self.hosted::<Transactions>(life, group).is_some_and(|hosted| hosted.number == number) {
             self.handle_input::<Transactions>(life, group, input, is_doubted);
+        } else if self.hosted::<ShareCoordinator>(life, group).is_some_and(|hosted| hosted.number == number) {
+            self.handle_input::<ShareCoordinator>(life, group, input, is_doubted);
         }
     }
 
-    fn is_clock_doubted(&self, life: Life) -> bool {
+    pub(super) fn is_clock_doubted(&self, life: Life) -> bool {
         let process = self.nodes.get(&life.node).and_then(|node| node.process.as_ref());
         process.is_some_and(|process| process.heartbeat.clock_doubt().is_some())
     }

@@ -14,6 +14,7 @@ use raftline_shard::types::{Durability, OffsetQuery, RequestId, ServedBy};
 
 use super::client_traffic::Direction;
 use super::log_view::{content_of, records, served};
+use super::share_relay::ShareRelay;
 use super::transaction_relay::Relay;
 use super::{Step, World};
 use crate::clients::Response;
@@ -38,6 +39,8 @@ pub(super) enum Requester {
     Machine { group: GroupId, number: u64, ticket: Ticket },
     /// A broker's service that handles a transactional request or a marker.
     Relay(Box<Relay>),
+    /// A broker's service that works for a share group's queue.
+    Share(Box<ShareRelay>),
     /// The simulator, which reads this Raft group's replica at the end of the run.
     FinalRead(GroupId),
 }
@@ -155,7 +158,7 @@ impl World {
         match asker {
             Requester::Client { number, tag, .. } => self.send_back(number, node, tag, None),
             Requester::Relay(relay) => self.fail_relay(*relay),
-            Requester::Machine { .. } | Requester::FinalRead(_) => {}
+            Requester::Machine { .. } | Requester::Share(_) | Requester::FinalRead(_) => {}
         }
     }
 

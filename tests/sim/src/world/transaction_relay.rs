@@ -151,9 +151,7 @@ impl World {
 
     pub(super) fn on_hop(&mut self, to: NodeId, hop: Box<Hop>) {
         let Some(node) = self.nodes.get(&to) else { return };
-        if node.paused_until > self.heap.now() {
-            // Poll, because the pause ends early if the faults stop.
-            let at = node.paused_until.min(self.heap.now() + Duration::from_millis(50));
+        if let Some(at) = self.resumes_at(to) {
             return self.heap.push(at, Step::Hop { to, hop, straggles: false });
         }
         match (*hop, node.life()) {
@@ -337,7 +335,7 @@ impl World {
     }
 
     /// Returns a node that claims to lead `group` and that `from` can reach, or else the leader that `from` knows.
-    fn route(&mut self, from: Life, group: GroupId) -> Option<NodeId> {
+    pub(super) fn route(&mut self, from: Life, group: GroupId) -> Option<NodeId> {
         let claimed = self.leader_of(&[group]).or_else(|| self.known_leader(from, group));
         claimed.filter(|to| *to == from.node || !self.network.is_cut(from.node, *to))
     }
@@ -347,7 +345,7 @@ impl World {
         self.heap.push(at, Step::Hop { to, hop: Box::new(hop), straggles: false });
     }
 
-    fn hop_delay(&mut self) -> Duration {
+    pub(super) fn hop_delay(&mut self) -> Duration {
         let is_slow = self.faults_ended_at.is_none() && self.rng.hit(Odds::percent(12));
         self.rng.span(Duration::from_micros(20), Duration::from_millis(if is_slow { 150 } else { 2 }))
     }
