@@ -262,6 +262,7 @@ fn valid_request(rng: &mut Random) -> ValidRequest {
     let version = api.first_version() + i16::try_from(rng.below(versions + 1)).expect("few versions");
     let body = match shape(api) {
         Some(shape) => sample(shape, api, version, rng).to_vec(),
+        None if api >= Api::ShareFetch => messages::share_request(rng, api, version).to_vec(),
         None => {
             let mut encoded = bytes::BytesMut::new();
             let made = match api {

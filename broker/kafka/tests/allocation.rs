@@ -39,7 +39,8 @@ fn body(api: Api, version: i16, rng: &mut Random) -> Bytes {
                 5.. => b"\x05test\x041.0\x03id\0\0\0\x01\0",
             });
         }
-        (_, None) => messages::fetch(rng, version).encode(&mut encoded, version),
+        (Api::Fetch, None) => messages::fetch(rng, version).encode(&mut encoded, version),
+        (_, None) => return messages::share_request(rng, api, version),
     }
     .expect("a message of its version");
     encoded.freeze()

@@ -64,12 +64,14 @@ fn every_response_round_trips_in_every_version() {
         DescribeUserScramCredentialsResponse
         AlterUserScramCredentialsResponse DescribeClusterResponse UnregisterBrokerResponse ConsumerGroupHeartbeatResponse ConsumerGroupDescribeResponse
         DescribeQuorumResponse ListConfigResourcesResponse DescribeTopicPartitionsResponse
+        ShareGroupHeartbeatResponse ShareGroupDescribeResponse
+        AlterShareGroupOffsetsResponse DeleteShareGroupOffsetsResponse
     );
-    let by_hand = |api: &Api| !matches!(api, Api::Produce | Api::Fetch | Api::ApiVersions);
+    let has_shape = |api: &Api| raftline_kafka::messages::shape(*api).is_some();
     let versions = |api: Api| usize::try_from(api.last_version() - api.first_version() + 1).expect("some");
     assert_eq!(
         written,
-        Api::all().filter(by_hand).map(versions).sum::<usize>(),
+        Api::all().filter(has_shape).map(versions).sum::<usize>(),
         "in every version of every API"
     );
 }

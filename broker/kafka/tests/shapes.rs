@@ -27,8 +27,8 @@ fn encode(body: &Body, version: i16) -> Bytes {
     macro_rules! encode {
         ($($api:ident)+) => {
             match body {
-                Body::Produce(_) | Body::Fetch(_) | Body::ApiVersions(_) => panic!("written by hand, and without a shape"),
                 $(Body::$api(message) => message.encode(&mut output, version),)+
+                other => panic!("{other:?} has no shape, or is missing in this list"),
             }
         };
     }
@@ -46,6 +46,7 @@ fn encode(body: &Body, version: i16) -> Bytes {
         DescribeUserScramCredentials
         AlterUserScramCredentials DescribeCluster UnregisterBroker ConsumerGroupHeartbeat ConsumerGroupDescribe
         DescribeQuorum ListConfigResources DescribeTopicPartitions
+        ShareGroupHeartbeat ShareGroupDescribe AlterShareGroupOffsets DeleteShareGroupOffsets
     );
     encoded.expect("what was decoded can be encoded");
     output.freeze()
@@ -123,7 +124,8 @@ fn undecodable(api: Api, version: i16, body: &Bytes) -> bool {
     macro_rules! decode {
         ($($api:ident: $request:ident)+) => {
             match api {
-                Api::Produce | Api::Fetch | Api::ApiVersions => panic!("written by hand, and without a shape"),
+                Api::Produce | Api::Fetch | Api::ApiVersions | Api::ShareFetch | Api::ShareAcknowledge
+                | Api::DescribeShareGroupOffsets => panic!("written by hand, and without a shape"),
                 $(Api::$api => m::$request::decode(&mut body, version).is_err(),)+
             }
         };
@@ -156,6 +158,10 @@ fn undecodable(api: Api, version: i16, body: &Bytes) -> bool {
         ConsumerGroupHeartbeat: ConsumerGroupHeartbeatRequest ConsumerGroupDescribe: ConsumerGroupDescribeRequest
         DescribeQuorum: DescribeQuorumRequest ListConfigResources: ListConfigResourcesRequest
         DescribeTopicPartitions: DescribeTopicPartitionsRequest
+        ShareGroupHeartbeat: ShareGroupHeartbeatRequest
+        ShareGroupDescribe: ShareGroupDescribeRequest
+        AlterShareGroupOffsets: AlterShareGroupOffsetsRequest
+        DeleteShareGroupOffsets: DeleteShareGroupOffsetsRequest
     }
 }
 

@@ -139,3 +139,36 @@ fn fetch_partition(rng: &mut Random, version: i16) -> FetchPartition {
     }
     partition
 }
+
+/// Encodes a valid body for one of the APIs of share groups that have no shape. The crate lacks their latest versions.
+pub fn share_request(rng: &mut Random, api: raftline_kafka::api::Api, version: i16) -> Bytes {
+    use raftline_kafka::api::Api;
+    let (group, member) = (&b"\x02g"[..], &b"\x02m"[..]);
+    if api == Api::DescribeShareGroupOffsets {
+        return [b"\x02", group, b"\x02\x02t\x02", &rng.bytes::<4>(), b"\0\0\0"].concat().into();
+    }
+    let is_fetch = api == Api::ShareFetch;
+    let mut body = [group, member, &[0, 0, 0, rng.bytes::<1>()[0] % 3]].concat();
+    if is_fetch {
+        // A fetch must not wait, so its first field is 0.
+        body.extend([&[0; 4][..], &rng.bytes::<16>()].concat());
+    }
+    if version >= 2 {
+        body.extend(rng.bytes::<2>().iter().take(1 + usize::from(is_fetch)).map(|flag| flag % 2));
+    }
+    // One topic with one partition, which has one batch of two acknowledgement types.
+    body.extend(
+        [
+            &[2][..],
+            &rng.bytes::<16>(),
+            &[2],
+            &rng.bytes::<4>(),
+            &[2],
+            &rng.bytes::<16>(),
+            &[3, 1, 2, 0, 0, 0],
+        ]
+        .concat(),
+    );
+    body.extend(if is_fetch { &[1, 0][..] } else { &[0] });
+    body.into()
+}

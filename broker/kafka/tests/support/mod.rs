@@ -64,6 +64,13 @@ pub const EVERYTHING: ServedApis = ServedApis::new(&[
     Api::ConsumerGroupDescribe.recommended(),
     Api::ListConfigResources.recommended(),
     Api::DescribeTopicPartitions.recommended(),
+    Api::ShareGroupHeartbeat.recommended(),
+    Api::ShareGroupDescribe.recommended(),
+    Api::ShareFetch.recommended(),
+    Api::ShareAcknowledge.recommended(),
+    Api::DescribeShareGroupOffsets.recommended(),
+    Api::AlterShareGroupOffsets.recommended(),
+    Api::DeleteShareGroupOffsets.recommended(),
 ]);
 
 /// A seeded pseudo-random generator (SplitMix64).

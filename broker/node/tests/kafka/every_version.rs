@@ -45,12 +45,15 @@ async fn every_advertised_api_is_tested() {
     let of_groups = [8, 9, 10, 11, 12, 13, 14, 15, 16, 42, 47, 68, 69];
     // So are the APIs for logins, users and quotas.
     let of_security = [17, 36, 48, 49, 50, 51];
-    // So are the transaction APIs.
+    // So are the APIs for transactions and share groups.
     let of_transactions = [24, 25, 26, 27, 28, 61, 65, 66];
+    let of_shares = [76, 77, 78, 79, 90, 91, 92];
     for line in answer.api_keys {
         let key = line.api_key;
         assert!(
-            [&tried[..], &of_groups, &of_security, &of_transactions].iter().any(|keys| keys.contains(&key)),
+            [&tried[..], &of_groups, &of_security, &of_transactions, &of_shares]
+                .iter()
+                .any(|keys| keys.contains(&key)),
             "no test covers API {key}"
         );
     }

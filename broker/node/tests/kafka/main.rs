@@ -29,6 +29,7 @@ mod replica_assignment;
 mod resource_limits;
 mod samples;
 mod secure;
+mod shares;
 mod topic_configs;
 mod topic_ids;
 mod topic_names;

@@ -3,6 +3,7 @@
 
 use crate::client::{Connection, decode, fetch, fetch_by_id, frame, name, produce, produce_by_id, text};
 use crate::common::batch;
+use crate::shares;
 use bytes::Bytes;
 use kafka_protocol::messages::alter_configs_request::AlterConfigsResource;
 use kafka_protocol::messages::create_acls_request::AclCreation;
@@ -178,6 +179,13 @@ pub fn samples(id: Uuid) -> Vec<Sample> {
                 .with_subscribed_topic_names(Some(vec![topic()]))
         }),
         sample(|_| ConsumerGroupDescribeRequest::default().with_group_ids(vec![group()])),
+        sample(|_| shares::heartbeat("", 0, "t").with_group_id(group())),
+        sample(|_| ShareGroupDescribeRequest::default().with_group_ids(vec![group()])),
+        sample(|_| shares::fetch("m", id, 0).with_group_id(Some(group()))),
+        sample(|_| ShareAcknowledgeRequest::default().with_group_id(Some(group()))),
+        sample(|_| shares::offsets(group())),
+        sample(|_| shares::reset(0).with_group_id(group())),
+        sample(|_| shares::forget().with_group_id(group())),
         sample(|_| DescribeQuorumRequest::default()),
         sample(|_| ListConfigResourcesRequest::default()),
         sample(|_| SaslHandshakeRequest::default()),
