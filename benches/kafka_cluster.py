@@ -1,0 +1,66 @@
+"""Runs Apache Kafka for the benchmarks that compare with it. `tests/clients` must be on the import path."""
+
+import subprocess
+
+from harness import Cluster, checked, wait_for  # type: ignore[import-not-found]
+from measuring import Process  # type: ignore[import-not-found]
+
+JAVA = ["java", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-XX:-UseDynamicNumberOfCompilerThreads"]
+# The flags of Kafka's start scripts.
+KAFKA_JVM_FLAGS = [
+    "-Xms1G",
+    "-Xmx1G",
+    "-XX:+UseG1GC",
+    "-XX:MaxGCPauseMillis=20",
+    "-XX:InitiatingHeapOccupancyPercent=35",
+    "-XX:+ExplicitGCInvokesConcurrent",
+    "-XX:MaxInlineLevel=15",
+]
+KAFKA_SETTINGS = {
+    "process.roles": "broker,controller",
+    "controller.listener.names": "CONTROLLER",
+    "min.insync.replicas": 2,
+    "transaction.state.log.replication.factor": 3,
+    "transaction.state.log.min.isr": 2,
+    # Raftline has the same number.
+    "transaction.state.log.num.partitions": 16,
+}
+KAFKA_CLUSTER_ID = "cmFmdGxpbmUtY29tcGFyZQ"
+
+
+class Kafka(Cluster):  # type: ignore[misc]
+    """Three Kafka brokers in KRaft mode. Their controllers use the ports that Raftline would use for gRPC."""
+
+    def __init__(self, class_path: str) -> None:
+        self.java = [*JAVA, "-cp", class_path]
+        super().__init__()
+
+    def start(self, broker: int) -> None:
+        settings = {
+            **KAFKA_SETTINGS,
+            "node.id": broker,
+            "log.dirs": self.data_dir(broker),
+            "listeners": f"PLAINTEXT://127.0.0.1:{self.kafka[broker - 1]},CONTROLLER://127.0.0.1:{self.grpc[broker - 1]}",
+            "controller.quorum.voters": ",".join(f"{peer}@127.0.0.1:{port}" for peer, port in self.peers(broker)),
+        }
+        config = self.directory / f"broker-{broker}.properties"
+        config.write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
+        storage_tool = [*self.java, "-XX:TieredStopAtLevel=1", "kafka.tools.StorageTool"]
+        checked("format Kafka's data directory", [*storage_tool, "format", "-t", KAFKA_CLUSTER_ID, "-c", config])
+        with open(self.log(broker), "ab") as log:
+            command = [*self.java, *KAFKA_JVM_FLAGS, "kafka.Kafka", config]
+            self.processes[broker] = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+
+    def wait_until_ready(self) -> None:
+        def is_ready(broker: int) -> bool:
+            assert self.processes[broker].poll() is None, f"Kafka broker {broker} exited: {self.tail(broker)}"
+            try:
+                return bool(len(self.metadata(broker)[0]) == self.size)
+            except OSError:
+                return False
+
+        wait_for("Kafka is ready", lambda: all(map(is_ready, self.processes)), 180)
+
+
+def cpu_seconds(pids: list[int]) -> float:
+    return float(sum(sum(Process(pid).cpu_seconds()) for pid in pids))
