@@ -48,7 +48,7 @@ pub enum TopicCommand {
     /// Change configs, or add partitions.
     Alter(AlterArgs),
     /// Delete topics and all their records.
-    Delete(DeleteArgs),
+    Delete(DeleteTopicsArgs),
     /// Delete a topic's oldest records.
     #[command(after_help = "Examples:\n  \
         raftline topic delete-records orders --before '7 days ago' --dry-run\n  \
@@ -58,7 +58,7 @@ pub enum TopicCommand {
 
 /// The options of `raftline topic delete`.
 #[derive(Debug, Args)]
-pub struct DeleteArgs {
+pub struct DeleteTopicsArgs {
     /// Topic names, or patterns such as 'orders-{eu,us}' and 'test-{1..3}'.
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,

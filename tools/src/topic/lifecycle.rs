@@ -1,7 +1,7 @@
 //! `raftline topic create` and `raftline topic delete`, for one topic or many.
 
 use super::names::{self, TopicPatterns};
-use super::{CreateArgs, DeleteArgs};
+use super::{CreateArgs, DeleteTopicsArgs};
 use crate::cluster::ensure_formed;
 use crate::global_options::GlobalOptions;
 use crate::output::{OutputFormat, note, print, print_json};
@@ -39,7 +39,7 @@ pub(super) async fn create(common: &GlobalOptions, args: CreateArgs) -> anyhow::
     change_each(common, &admin, &names, "created", create).await
 }
 
-pub(super) async fn delete(common: &GlobalOptions, args: DeleteArgs) -> anyhow::Result<()> {
+pub(super) async fn delete(common: &GlobalOptions, args: DeleteTopicsArgs) -> anyhow::Result<()> {
     let delete = async |admin: &Admin, name: &str| -> TopicOutcome {
         let (text, deleted) = if args.dry_run {
             (format!("Would delete topic {name}\n"), false)
@@ -72,7 +72,7 @@ pub(super) async fn delete(common: &GlobalOptions, args: DeleteArgs) -> anyhow::
     change_each(common, &admin, &names, "deleted", delete).await
 }
 
-async fn matching_topics(admin: &Admin, args: &DeleteArgs) -> anyhow::Result<Vec<String>> {
+async fn matching_topics(admin: &Admin, args: &DeleteTopicsArgs) -> anyhow::Result<Vec<String>> {
     let (patterns, metadata) = (TopicPatterns::new(&args.names)?, admin.overview(Vec::new()).await?);
     ensure_formed(&metadata)?;
     let names: Vec<_> =
