@@ -211,6 +211,8 @@ impl Broker {
         tasks.spawn(remote_metadata::follow_controller(Arc::clone(&self.view), Arc::clone(&self.forwarder)));
         tasks.spawn(Arc::clone(&self.health).catch_up());
         tasks.spawn(Arc::clone(&self.copy_checks).run());
+        let (groups, replicas) = (Arc::clone(&self.groups), Arc::clone(&self.replicas));
+        tasks.spawn(Arc::clone(&self.inspection).record_history(groups, replicas));
         tasks.spawn(Arc::clone(&self.partitions).forget_deleted_traffic());
         tasks.spawn(partition_reports::deliver_all(Arc::clone(&self.cluster)));
         let (node, view, cluster) = (self.identity.node(), Arc::clone(&self.view), Arc::clone(&self.cluster));

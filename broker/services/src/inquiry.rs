@@ -40,6 +40,27 @@ pub enum Inquiry {
         partition: u32,
         survivor: u32,
     },
+    /// Asks for the broker's measurements of the last hour. The answer is a list of `HistorySample`.
+    History,
+    /// Asks for a `TopicUsage` by topic name, for the partitions that the broker leads.
+    Usage,
+    /// Asks a leader to resolve a position in each of these partitions. The answer has, for each, the offsets from that
+    /// position to the high watermark (or the last stable offset), or null.
+    Offsets {
+        places: Vec<(u64, BrowseFrom)>,
+        only_committed: bool,
+    },
+    /// Asks a leader to append a batch, given in base64. The answer is a `WriteOutcome`.
+    Append {
+        topic: String,
+        group: u64,
+        batch: String,
+    },
+    /// Asks a leader to delete the records below an offset in each Raft group. The answer has a `WriteOutcome` for each.
+    DeleteRecords {
+        topic: String,
+        ends: Vec<(u64, u64)>,
+    },
 }
 
 /// The position at which the message browser starts. An offset outside the log is clamped to the nearest end.
@@ -65,8 +86,15 @@ impl Inquiry {
     pub(crate) const fn timeout(&self) -> Duration {
         match self {
             // These wait for the disk, or for further brokers.
-            Self::Excerpts { .. } | Self::Recovery { .. } => crate::limits::FORWARD_TIMEOUT,
+            Self::Excerpts { .. }
+            | Self::Recovery { .. }
+            | Self::Offsets { .. }
+            | Self::Append { .. }
+            | Self::DeleteRecords { .. } => crate::limits::FORWARD_TIMEOUT,
+            // This one visits every partition of the broker.
+            Self::Usage => INQUIRY_WAIT.saturating_mul(4),
             Self::Broker
+            | Self::History
             | Self::EtcdUrl
             | Self::RedisListener
             | Self::Replicas(_)

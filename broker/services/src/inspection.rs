@@ -2,11 +2,14 @@
 //! checks that run before replicas are deleted.
 //!
 //! `overview` summarises all brokers, [`excerpts`] reads records, and [`answer_cache`] caches answers for the console's
-//! pages.
+//! pages. [`history`] and [`usage`] measure the broker and its topics, and [`writes`] runs the console's writes.
 
 pub mod answer_cache;
 pub mod excerpts;
+pub mod history;
 pub(crate) mod overview;
+pub mod usage;
+pub mod writes;
 
 use super::broker_liveness::BrokerLiveness;
 use super::copy_checks::CopyChecks;
@@ -26,7 +29,7 @@ use raftline_executor::payload::OutReply;
 use raftline_identity::Identity;
 use raftline_proto::ids::{GroupId, NodeId, PartitionIndex};
 use raftline_proto::transactions::Isolation;
-use raftline_shard::types::Event;
+use raftline_shard::types::{Event, OffsetQuery};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -69,6 +72,7 @@ pub struct Inspection {
     etcd_url: Option<String>,
     redis_listener: Option<(String, String)>,
     survey: overview::OverviewCache,
+    history: parking_lot::Mutex<history::History>,
 }
 
 impl Inspection {
@@ -100,6 +104,7 @@ impl Inspection {
                 .clone()
                 .zip(Some(tables.options.redis_table.clone())),
             survey: <_>::default(),
+            history: <_>::default(),
         }
     }
 
@@ -139,6 +144,18 @@ impl Inspection {
     pub async fn answer_inquiry(self: &Arc<Self>, inquiry: Inquiry) -> (String, Vec<Bytes>) {
         match inquiry {
             Inquiry::Broker => (json_text(&self.own_report()), Vec::new()),
+            Inquiry::History => (json_text(&self.history.lock().samples), Vec::new()),
+            Inquiry::Usage => (json_text(&self.own_usage().await), Vec::new()),
+            Inquiry::Offsets { places, only_committed } => {
+                let end = if only_committed { OffsetQuery::LastStable } else { OffsetQuery::Latest };
+                (json_text(&self.own_offsets(&places, end).await), Vec::new())
+            }
+            Inquiry::Append { topic, group, batch } => {
+                (json_text(&Box::pin(self.append_here(&topic, GroupId(group), &batch)).await), Vec::new())
+            }
+            Inquiry::DeleteRecords { topic, ends } => {
+                (json_text(&self.delete_here(&topic, ends).await), Vec::new())
+            }
             Inquiry::EtcdUrl => (json_text(&self.etcd_url), Vec::new()),
             Inquiry::RedisListener => (json_text(&self.redis_listener), Vec::new()),
             Inquiry::Replicas(groups) => (json_text(&self.own_replicas(groups).await), Vec::new()),

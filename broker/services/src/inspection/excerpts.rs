@@ -1,6 +1,7 @@
 //! Reads a few batches from several partitions in one request between brokers, for the console's message browser.
 
 use super::Inspection;
+use crate::broker_liveness::PARTITIONS_AT_ONCE;
 use crate::inquiry::BrowseFrom;
 use crate::limits::{BROWSED_BYTES, EXCERPTS_MAX, RECORD_BYTES_GUESS};
 use crate::partitions::{Fetch, FoundOffset};
@@ -58,6 +59,26 @@ impl Inspection {
             }
         }
         (excerpts, all)
+    }
+
+    /// Returns the offsets from each position to the end of its partition, or `None` if the replica does not answer.
+    pub(super) async fn own_offsets(
+        &self,
+        places: &[(u64, BrowseFrom)],
+        end: OffsetQuery,
+    ) -> Vec<Option<Range<u64>>> {
+        let mut found = Vec::new();
+        for some in places.chunks(PARTITIONS_AT_ONCE) {
+            let groups: Vec<_> = some.iter().map(|(group, _)| GroupId(*group)).collect();
+            let starts = self.partitions.peek_offsets(&groups, OffsetQuery::Earliest).await;
+            let ends = self.partitions.peek_offsets(&groups, end).await;
+            for ((&(group, from), start), end) in some.iter().zip(starts).zip(ends) {
+                let offsets =
+                    async { self.narrowed(GroupId(group), number(start?)..number(end?), from).await };
+                found.push(offsets.await.ok());
+            }
+        }
+        found
     }
 
     async fn narrowed(

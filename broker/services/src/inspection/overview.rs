@@ -9,6 +9,7 @@ use crate::limits::VERDICT_AGE_MAX;
 use raftline_engine::view::TROUBLE_KEPT;
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::time::Monotonic;
+use raftline_shard::controller::broker_configs::{is_cordoned, leader_priority};
 use raftline_shard::image::TopicImage;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -85,6 +86,8 @@ impl Inspection {
             brokers.push(json!({
                 "node": node.0, "address": image.brokers[&node].grpc_address, "up": outlook.is_up(node), "report": report.ok(),
                 "leads": counts.led.get(&node).unwrap_or(&0), "replicas": image.topics.replicas_on(node),
+                "kafka": image.brokers[&node].kafka, "rack": image.rack(node), "cordoned": is_cordoned(&image, node),
+                "leader_priority": leader_priority(&image, node),
             }));
         }
         let partitions = image.topics.partition_count();

@@ -2,7 +2,10 @@
 
 use super::Metrics;
 use super::collector::{OTHERS, SampleSet};
+use crate::groups::GroupCoordinators;
 use crate::limits;
+use crate::replicas::ReplicaQueries;
+use raftline_engine::view::NodeView;
 use raftline_machines::consumer_groups::types::{
     GroupListing, GroupRequest, GroupResponse, ListGroups, OffsetFetch,
 };
@@ -29,42 +32,50 @@ impl Metrics {
         }
     }
 
-    /// Returns the lag of each consumer group that has committed offsets, if the end offsets of all its partitions are
-    /// known.
     async fn lags<'g>(&self, groups: &'g [GroupListing]) -> Vec<(&'g str, u64)> {
-        let image = self.view.image();
-        let (mut committed, mut asked) = (Vec::new(), HashSet::new());
-        for group in groups {
-            let fetch = OffsetFetch {
-                group: group.group.clone(),
-                member_id: None,
-                member_epoch: -1,
-                partitions: None,
-                require_stable: false,
-            };
-            let answer =
-                self.sources.groups.ask_with(Freshness::Local, GroupRequest::OffsetFetch(fetch)).await;
-            let Ok(GroupResponse::Offsets(offsets)) = answer else { continue };
-            let offsets = offsets.into_iter().filter_map(|offset| {
-                // Skip the offsets of deleted topics.
-                let topic = image.topics.named(&offset.topic_partition.topic)?;
-                let record = topic.partitions.get(usize::try_from(offset.topic_partition.partition).ok()?)?;
-                Some((record.group, u64::try_from(offset.offset).ok()?))
-            });
-            let offsets: Vec<(GroupId, u64)> = offsets.collect();
-            let more = offsets.iter().filter(|(partition, _)| !asked.contains(partition)).count();
-            if !offsets.is_empty() && asked.len() + more <= limits::ENDS_MAX {
-                asked.extend(offsets.iter().map(|(partition, _)| *partition));
-                committed.push((&*group.group, offsets));
-            }
-        }
-        let ends = self.sources.replicas.ends(asked).await;
-        let lag = |offsets: Vec<(GroupId, u64)>| -> Option<u64> {
-            let behind = offsets
-                .iter()
-                .map(|(partition, offset)| ends.get(partition).map(|end| end.0.saturating_sub(*offset)));
-            behind.sum()
-        };
-        committed.into_iter().filter_map(|(group, offsets)| Some((group, lag(offsets)?))).collect()
+        lags(&self.view, &self.sources.groups, &self.sources.replicas, groups).await
     }
+}
+
+/// Returns the lag of each consumer group that has committed offsets, if the end offsets of all its partitions are
+/// known.
+pub(crate) async fn lags<'g>(
+    view: &NodeView,
+    coordinators: &GroupCoordinators,
+    replicas: &ReplicaQueries,
+    groups: &'g [GroupListing],
+) -> Vec<(&'g str, u64)> {
+    let image = view.image();
+    let (mut committed, mut asked) = (Vec::new(), HashSet::new());
+    for group in groups {
+        let fetch = OffsetFetch {
+            group: group.group.clone(),
+            member_id: None,
+            member_epoch: -1,
+            partitions: None,
+            require_stable: false,
+        };
+        let answer = coordinators.ask_with(Freshness::Local, GroupRequest::OffsetFetch(fetch)).await;
+        let Ok(GroupResponse::Offsets(offsets)) = answer else { continue };
+        let offsets = offsets.into_iter().filter_map(|offset| {
+            // Skip the offsets of deleted topics.
+            let topic = image.topics.named(&offset.topic_partition.topic)?;
+            let record = topic.partitions.get(usize::try_from(offset.topic_partition.partition).ok()?)?;
+            Some((record.group, u64::try_from(offset.offset).ok()?))
+        });
+        let offsets: Vec<(GroupId, u64)> = offsets.collect();
+        let more = offsets.iter().filter(|(partition, _)| !asked.contains(partition)).count();
+        if !offsets.is_empty() && asked.len() + more <= limits::ENDS_MAX {
+            asked.extend(offsets.iter().map(|(partition, _)| *partition));
+            committed.push((&*group.group, offsets));
+        }
+    }
+    let ends = replicas.ends(asked).await;
+    let lag = |offsets: Vec<(GroupId, u64)>| -> Option<u64> {
+        let behind = offsets
+            .iter()
+            .map(|(partition, offset)| ends.get(partition).map(|end| end.0.saturating_sub(*offset)));
+        behind.sum()
+    };
+    committed.into_iter().filter_map(|(group, offsets)| Some((group, lag(offsets)?))).collect()
 }

@@ -1,0 +1,49 @@
+//! Reports the size, record count and rate of the partitions that this broker leads, by topic.
+
+use super::Inspection;
+use crate::broker_liveness::PARTITIONS_AT_ONCE;
+use raftline_executor::payload::OutReply;
+use raftline_proto::ids::GroupId;
+use raftline_shard::types::Event;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The totals of some of a topic's partitions. The field names are part of the protocol between brokers.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub struct TopicUsage {
+    /// The size of the leaders' logs.
+    pub bytes: u64,
+    /// The number of offsets, which includes transaction markers and records that compaction has removed.
+    pub records: u64,
+    /// Produced records per second.
+    pub rate: f64,
+}
+
+impl Inspection {
+    pub(super) async fn own_usage(&self) -> BTreeMap<String, TopicUsage> {
+        let (image, own) = (self.view.image(), Some(self.identity.node()));
+        let (mut usage, mut led) = (BTreeMap::<&str, TopicUsage>::new(), Vec::new());
+        let rates = self.history.lock().rates.clone();
+        for topic in image.topics.iter() {
+            let groups = topic.partitions.iter().map(|partition| partition.group);
+            let is_led = |group: &GroupId| self.view.leader(*group).and_then(|known| known.leader) == own;
+            led.extend(groups.filter(is_led).map(|group| (&*topic.name, group)));
+            if let Some([records, ..]) = rates.get(&topic.id) {
+                usage.entry(&topic.name).or_default().rate = *records;
+            }
+        }
+        for some in led.chunks(PARTITIONS_AT_ONCE) {
+            let groups: Vec<_> = some.iter().map(|(_, group)| *group).collect();
+            let replies =
+                self.shards.ask_each(&groups, |request, group| Event::Describe { request, group }).await;
+            for ((name, _), reply) in some.iter().zip(replies) {
+                if let Ok(OutReply::Described { description, log_bytes }) = reply {
+                    let total = usage.entry(name).or_default();
+                    total.bytes += log_bytes;
+                    total.records += description.high_watermark.0.saturating_sub(description.start_offset.0);
+                }
+            }
+        }
+        usage.into_iter().map(|(name, total)| (name.to_owned(), total)).collect()
+    }
+}

@@ -1,0 +1,108 @@
+//! Appends and deletes records for the console of any broker. A browser cannot be redirected to a partition's leader
+//! as a Kafka client can, so the broker that authorised the request forwards it.
+
+use super::Inspection;
+use crate::limits::FORWARD_TIMEOUT;
+use crate::partitions::{Append, ReplySink, Writable, produced};
+use crate::request::Arrival;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use raftline_proto::batch;
+use raftline_proto::ids::{GroupId, Offset};
+use raftline_shard::image::TopicImage;
+use raftline_shard::types::{DeleteError, DeleteUpTo, Durability, Precondition, ProduceError};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use tokio::sync::oneshot;
+
+/// The reason why a forwarded write failed. The names are part of the protocol between brokers.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum WriteFailure {
+    /// Nothing was changed, for this reason.
+    Rejected(String),
+    /// The change may or may not have happened.
+    Unknown,
+}
+
+/// The offset of the appended record, or the new log start offset.
+pub type WriteOutcome = Result<u64, WriteFailure>;
+
+impl Inspection {
+    /// Appends a batch, given in base64, that the sender has validated against the topic's configs.
+    pub(super) async fn append_here(&self, topic: &str, group: GroupId, batch: &str) -> WriteOutcome {
+        let topic = self.topic_with(topic, group)?;
+        let writable = Writable::of(&topic).map_err(WriteFailure::Rejected)?;
+        let bytes = Bytes::from(STANDARD.decode(batch).map_err(rejected)?);
+        let append = Append {
+            group,
+            info: batch::validate(&bytes).map_err(rejected)?,
+            bytes,
+            precondition: Precondition::None,
+            durability: Durability::Quorum,
+            arrival: Arrival { at: self.clock.monotonic(), trace: None },
+            deadline: self.clock.after(FORWARD_TIMEOUT / 2),
+        };
+        let (sender, reply) = oneshot::channel();
+        self.partitions.append(writable, append, ReplySink::One(sender)).await.map_err(|_| rejected(BUSY))?;
+        match produced(reply.await.map_err(|_| WriteFailure::Unknown)?) {
+            Ok(done) => Ok(done.base_offset.0),
+            Err(ProduceError::UnknownGroup | ProduceError::NotLeader { .. }) => Err(rejected(MOVED)),
+            Err(ProduceError::Busy) => Err(rejected(BUSY)),
+            Err(ProduceError::DiskFull { .. }) => Err(rejected("the leader's disk is full")),
+            Err(ProduceError::TooLarge { batch_bytes, bytes_max }) => Err(rejected(format!(
+                "the record has {batch_bytes} bytes, but the topic's max.message.bytes is {bytes_max}"
+            ))),
+            Err(_) => Err(WriteFailure::Unknown),
+        }
+    }
+
+    /// Deletes the records below an offset in several partitions concurrently. The sender audits the deletions.
+    pub(super) async fn delete_here(
+        self: &Arc<Self>,
+        topic: &str,
+        ends: Vec<(u64, u64)>,
+    ) -> Vec<WriteOutcome> {
+        // A spawned task has no client, so the deletion is not audited a second time in the name of the sender.
+        let spawn = |(group, up_to)| {
+            let (inspection, topic) = (Arc::clone(self), topic.to_owned());
+            tokio::spawn(async move { inspection.delete_one(&topic, GroupId(group), Offset(up_to)).await })
+        };
+        let (tasks, mut outcomes): (Vec<_>, _) = (ends.into_iter().map(spawn).collect(), Vec::new());
+        for task in tasks {
+            outcomes.push(task.await.unwrap_or(Err(WriteFailure::Unknown)));
+        }
+        outcomes
+    }
+
+    async fn delete_one(&self, topic: &str, group: GroupId, up_to: Offset) -> WriteOutcome {
+        let (topic, deadline) = (self.topic_with(topic, group)?, self.clock.after(FORWARD_TIMEOUT / 2));
+        let writable = Writable::of(&topic).map_err(WriteFailure::Rejected)?;
+        let deleted =
+            self.partitions.delete_records(writable, group, DeleteUpTo::Offset(up_to), deadline).await;
+        deleted.unwrap_or(Err(DeleteError::Busy)).map(|start| start.0).map_err(|why| match why {
+            DeleteError::UnknownGroup | DeleteError::NotLeader { .. } => rejected(MOVED),
+            DeleteError::OffsetOutOfRange { high_watermark, .. } => {
+                rejected(format!("the partition ends at offset {high_watermark}"))
+            }
+            DeleteError::CompactedOnly => {
+                rejected("the topic is only compacted. Add `delete` to its cleanup.policy first")
+            }
+            DeleteError::Busy | DeleteError::Stopping => rejected(BUSY),
+            DeleteError::LeadershipLost { .. } | DeleteError::TimedOut => WriteFailure::Unknown,
+        })
+    }
+
+    /// Looks up a topic, and checks that it was not recreated since the sender chose the Raft group.
+    fn topic_with(&self, name: &str, group: GroupId) -> Result<Arc<TopicImage>, WriteFailure> {
+        let topic = self.view.image().topics.named(name).cloned();
+        topic.filter(|it| it.partitions.iter().any(|it| it.group == group)).ok_or_else(|| rejected(MOVED))
+    }
+}
+
+fn rejected(why: impl ToString) -> WriteFailure {
+    WriteFailure::Rejected(why.to_string())
+}
+
+const MOVED: &str = "the partition's leader has changed. Try again";
+const BUSY: &str = "the partition's leader is overloaded or stopping. Try again";
