@@ -1,8 +1,8 @@
-// ESLint's recommended rules, for the console's modules and for the Node programs of the tests.
+// ESLint's recommended rules, for the console's build scripts and for the Node programs of the tests.
 const globals = require("globals");
 
 module.exports = [
   require("@eslint/js").configs.recommended,
-  { files: ["broker/**"], languageOptions: { globals: globals.browser } },
+  { files: ["broker/**"], languageOptions: { globals: globals.nodeBuiltin } },
   { files: ["tests/**"], languageOptions: { sourceType: "commonjs", globals: globals.node } },
 ];

@@ -1,27 +1,40 @@
 //! The web console at `/console`, and the JSON API behind it (docs/console.md). Its static files are in
-//! `broker/node/console`.
+//! `broker/api-http/console`.
 //!
 //! In reading order: this file (routes, and the viewer's identity), `sessions` (cookies), `event_stream` (views as event
-//! streams), `views`, `groups`, `records`, `changes`.
+//! streams), then one module for each subject.
+//!
+//! Every route that changes something uses PUT or DELETE, which another site cannot make a browser send without a CORS
+//! preflight. `cross_origin` and the session's CSRF token protect these routes too.
 
+mod access;
+mod brokers;
 mod changes;
 mod event_stream;
 mod groups;
+mod offsets;
 mod records;
 mod sessions;
+mod shares;
+mod tables;
+mod topics;
+mod transactions;
 mod views;
+mod writes;
 
 use super::Routes;
-use super::json::{HttpError, QueryParams};
+use super::json::{HttpError, JsonBody, QueryParams};
 use crate::limits::ROWS_MAX;
-use axum::Extension;
-use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
-use axum::response::{IntoResponse, Response};
+use axum::extract::FromRequestParts;
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, Uri, header};
+use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::{MethodRouter, delete, get, put};
+use axum::{Extension, Json};
 use parking_lot::Mutex;
 use raftline_listener::client_identity::ClientIdentity;
 use raftline_proto::access::{Operation, Resource};
-use raftline_proto::ids::NodeId;
+use raftline_proto::ids::{NodeId, TopicId};
 use raftline_services::admission::logins::Login;
 use raftline_services::admission::permissions::RequiredPermission::{self, ByName, OnCluster, Public};
 use raftline_services::broker::Broker;
@@ -30,8 +43,9 @@ use raftline_services::inquiry::json_text;
 use raftline_services::inspection::ReplicaLogState;
 use raftline_services::inspection::answer_cache::RecentAnswers;
 use raftline_services::request::RequestContext;
-use raftline_services::request::Work::{Alter, Describe, Fetch};
+use raftline_services::request::Work::{Alter, Describe, Fetch, Produce};
 use raftline_shard::image::TopicImage;
+use raftline_shard::types::ControllerCommand;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 pub(crate) use sessions::BrowserSession;
@@ -52,6 +66,7 @@ pub(crate) struct Console {
     /// A short-lived cache of replica states, keyed by the Raft groups of the partitions on one page of the console.
     replicas: RecentAnswers<Vec<u64>, ReplicaLogStates>,
     groups: RecentAnswers<(), AllGroups>,
+    usage: topics::UsageCache,
 }
 
 /// Each broker's response to a query about replicas: one state per requested Raft group, or an error.
@@ -91,6 +106,34 @@ struct ViewQuery {
     cursor: String,
     /// The records of transactions to read: `all` or `committed`. The default is all.
     transactions: String,
+    /// The column to sort by. A leading minus sign sorts in descending order.
+    sort: String,
+    /// A topic id in hex. If it is set, the request fails for a topic that was recreated under the same name.
+    id: String,
+    /// The offsets to scan, as a comma-separated list of `PARTITION:FROM:UP_TO`.
+    ranges: String,
+    /// The topic whose offsets a reset changes. The default is every topic with committed offsets.
+    topic: String,
+    /// The number of records by which a reset moves the committed offsets.
+    shift: Option<i64>,
+}
+
+/// A request that changes something: its user, and the query parameters that name its resource.
+struct Action(Viewer, ViewQuery);
+
+/// The JSON body of an [`Action`]. A handler checks permissions before it reports a malformed body.
+type Body<T> = Result<JsonBody<T>, HttpError>;
+
+/// The response to an [`Action`].
+type Done = Result<Json<Value>, HttpError>;
+
+impl<S: Sync> FromRequestParts<S> for Action {
+    type Rejection = HttpError;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, HttpError> {
+        let QueryParams(query) = QueryParams::from_request_parts(parts, state).await?;
+        Ok(Self(parts.extensions.remove().expect("the admission middleware has put it there"), query))
+    }
 }
 
 /// The content of a console page: one line of JSON, or an error.
@@ -128,7 +171,7 @@ pub(crate) fn routes(paths: Routes) -> Routes {
             ("ConsoleOverview", Describe, OnCluster(Operation::Describe)),
             view!(views::overview),
         )
-        .serve("/console/api/topics", ("ConsoleTopics", Describe, ByName), view!(views::topics))
+        .serve("/console/api/topics", ("ConsoleTopics", Describe, ByName), view!(topics::list))
         .serve("/console/api/partitions", ("ConsolePartitions", Describe, ByName), view!(views::partitions))
         .serve("/console/api/records", ("ConsoleRecords", Fetch, ByName), view!(records::records))
         .serve(
@@ -162,6 +205,77 @@ pub(crate) fn routes(paths: Routes) -> Routes {
             ("ConsoleTransfer", Alter, OnCluster(Operation::Alter)),
             put(changes::transfer),
         )
+        .serve("/console/api/topic", ("ConsoleTopic", Describe, ByName), view!(topics::describe))
+        .serve("/console/api/topic", ("ConsoleCreateTopic", Alter, ByName), put(topics::create))
+        .serve("/console/api/topic", ("ConsoleDeleteTopic", Alter, ByName), delete(topics::delete))
+        .serve(
+            "/console/api/partitions",
+            ("ConsoleAddPartitions", Alter, ByName),
+            put(topics::add_partitions),
+        )
+        .serve("/console/api/messages", ("ConsoleMessages", Fetch, ByName), view!(records::messages))
+        .serve("/console/api/records", ("ConsoleProduce", Produce, ByName), put(writes::produce))
+        .serve(
+            "/console/api/records",
+            ("ConsoleDeleteRecords", Alter, ByName),
+            delete(writes::delete_records),
+        )
+        .serve("/console/api/offsets", ("ConsoleOffsets", Describe, ByName), view!(offsets::list))
+        .serve("/console/api/readers", ("ConsoleReaders", Describe, ByName), view!(groups::readers))
+        .serve("/console/api/reset", ("ConsolePreviewReset", Describe, ByName), view!(offsets::preview_reset))
+        .serve("/console/api/reset", ("ConsoleResetOffsets", Alter, ByName), put(offsets::commit))
+        .serve("/console/api/group", ("ConsoleDeleteGroup", Alter, ByName), delete(groups::delete))
+        .serve("/console/api/users", ("ConsoleSetUser", Alter, ALTERS), put(access::set_user))
+        .serve("/console/api/users", ("ConsoleDeleteUser", Alter, ALTERS), delete(access::delete_user))
+        .serve("/console/api/acls", ("ConsoleCreateAcl", Alter, ALTERS), put(access::create_acl))
+        .serve("/console/api/acls", ("ConsoleDeleteAcl", Alter, ALTERS), delete(access::delete_acl))
+        .serve("/console/api/quotas", ("ConsoleQuotas", Describe, READS_CONFIGS), view!(access::quotas))
+        .serve("/console/api/quotas", ("ConsoleSetQuota", Alter, CONFIGURES), put(access::set_quota))
+        .serve("/console/api/history", ("ConsoleHistory", Describe, DESCRIBES), view!(brokers::history))
+        .serve("/console/api/broker", ("ConsoleAlterBroker", Alter, CONFIGURES), put(brokers::alter))
+        .serve(
+            "/console/api/drain",
+            ("ConsolePreviewDrain", Describe, DESCRIBES),
+            view!(brokers::preview_drain),
+        )
+        .serve("/console/api/drain", ("ConsoleDrain", Alter, ALTERS), put(brokers::drain))
+        .serve("/console/api/moves", ("ConsoleMoves", Describe, DESCRIBES), view!(brokers::moves))
+        .serve("/console/api/moves", ("ConsoleCancelMove", Alter, ALTERS), delete(brokers::cancel_move))
+        .serve(
+            "/console/api/transactions",
+            ("ConsoleTransactions", Describe, ByName),
+            view!(transactions::list),
+        )
+        .serve(
+            "/console/api/transaction",
+            ("ConsoleTransaction", Describe, ByName),
+            view!(transactions::describe),
+        )
+        .serve("/console/api/transaction", ("ConsoleAbort", Alter, ByName), delete(transactions::abort))
+        .serve("/console/api/share-groups", ("ConsoleShareGroups", Describe, ByName), view!(shares::list))
+        .serve("/console/api/share-group", ("ConsoleShareGroup", Describe, ByName), view!(shares::describe))
+        .serve("/console/api/share-group", ("ConsoleDeleteShareGroup", Alter, ByName), delete(shares::delete))
+        .serve("/console/api/tables", ("ConsoleTables", Describe, ByName), view!(tables::list))
+        .serve("/console/api/keys", ("ConsoleKeys", Fetch, ByName), view!(tables::keys))
+        .serve("/console/api/leases", ("ConsoleLeases", Fetch, ByName), view!(tables::leases))
+        .serve("/console/api/locks", ("ConsoleLocks", Fetch, ByName), view!(tables::locks))
+}
+
+const DESCRIBES: RequiredPermission = OnCluster(Operation::Describe);
+const ALTERS: RequiredPermission = OnCluster(Operation::Alter);
+const READS_CONFIGS: RequiredPermission = OnCluster(Operation::DescribeConfigs);
+const CONFIGURES: RequiredPermission = OnCluster(Operation::AlterConfigs);
+
+/// The public path that answers a browser's request for `/` with a redirect.
+const HOME: &str = "/console/home";
+
+/// Sends a browser that opens `/` to the console. Schema registry clients also request `/`, and Java's send
+/// `Accept: text/html` by default, so a browser is recognised by the XHTML media type.
+pub(crate) fn reroute_browser<B>(request: &mut hyper::Request<B>) {
+    let is_browser = || super::header_text(request.headers(), "accept").contains("application/xhtml+xml");
+    if request.uri().path() == "/" && request.method() == Method::GET && is_browser() {
+        *request.uri_mut() = Uri::from_static(HOME);
+    }
 }
 
 fn route(view: ConsoleView) -> MethodRouter<Arc<Broker>> {
@@ -183,20 +297,17 @@ async fn file(uri: Uri) -> Response {
         ($($path:literal => $name:literal, $media_type:literal;)+) => {
             match uri.path() {
                 $($path => ([(header::CONTENT_TYPE, $media_type)], include_str!(concat!("../console/", $name))).into_response(),)+
+                HOME => Redirect::temporary("/console").into_response(),
                 _ => not_found("the console has no such file: open /console").into_response(),
             }
         };
     }
     files! {
         "/console" => "index.html", "text/html; charset=utf-8";
-        "/console/style.css" => "style.css", "text/css; charset=utf-8";
         "/console/icon.svg" => "icon.svg", "image/svg+xml";
-        "/console/main.js" => "main.js", "text/javascript";
-        "/console/api.js" => "api.js", "text/javascript";
-        "/console/parts.js" => "parts.js", "text/javascript";
-        "/console/pages.js" => "pages.js", "text/javascript";
-        "/console/records.js" => "records.js", "text/javascript";
-        "/console/decode.js" => "decode.js", "text/javascript";
+        "/console/main.js" => "dist/main.js", "text/javascript";
+        "/console/style.css" => "dist/style.css", "text/css; charset=utf-8";
+        "/console/licenses.txt" => "dist/licenses.txt", "text/plain; charset=utf-8";
     }
 }
 
@@ -223,8 +334,17 @@ pub(crate) fn add_security_headers(headers: &mut HeaderMap) {
 impl Viewer {
     /// Looks up a topic. The permission is checked first, so that a denial does not reveal whether the topic exists.
     fn topic(&self, operation: Operation, name: &str) -> Result<Arc<TopicImage>, HttpError> {
-        self.broker.admission.require(&self.context, operation, Resource::topic(name))?;
+        self.require(operation, Resource::topic(name))?;
         self.broker.cluster.topic(name).ok_or_else(|| not_found(format!("there is no topic `{name:.255}`")))
+    }
+
+    fn require(&self, operation: Operation, resource: Resource<'_>) -> Result<(), HttpError> {
+        Ok(self.broker.admission.require(&self.context, operation, resource)?)
+    }
+
+    /// Executes and audits a controller command that the caller has authorised.
+    async fn execute(&self, command: ControllerCommand) -> Result<(), HttpError> {
+        Ok(self.broker.cluster.execute(command, self.context.deadline).await.map(drop)?)
     }
 
     fn may(&self, operation: Operation, resource: Resource<'_>) -> bool {
@@ -233,6 +353,11 @@ impl Viewer {
 }
 
 impl ViewQuery {
+    fn topic_id(&self) -> Result<Option<TopicId>, HttpError> {
+        let id = (!self.id.is_empty()).then(|| u128::from_str_radix(&self.id, 16).map(TopicId));
+        id.transpose().map_err(|_| HttpError::malformed("the parameter `id` must be a topic id in hex"))
+    }
+
     /// Returns the total number of rows, and the rows of the requested page.
     fn window<T>(&self, all: impl IntoIterator<Item = T>) -> (usize, Vec<T>) {
         let (mut total, mut rows) = (0, Vec::new());
@@ -248,6 +373,10 @@ impl ViewQuery {
 
 fn list_view(rows: impl IntoIterator<Item: Serialize>, rest: Value) -> String {
     json_text(&ListView { rows: rows.into_iter().collect(), rest })
+}
+
+fn done<T>(_: T) -> Json<Value> {
+    Json(serde_json::json!({}))
 }
 
 fn not_found(why: impl Into<String>) -> HttpError {

@@ -9,7 +9,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use raftline_services::admission::permissions::Denial;
-use raftline_services::cluster::Reason;
+use raftline_services::cluster::{Reason, Refused};
 use raftline_services::schemas::SchemaRefusal;
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize};
@@ -232,6 +232,18 @@ pub(crate) async fn no_such_path(uri: Uri) -> HttpError {
 pub(crate) async fn no_such_method(method: Method, uri: Uri) -> HttpError {
     let text = format!("HTTP 405 Method Not Allowed: {} does not take {method}", uri.path());
     HttpError::new(StatusCode::METHOD_NOT_ALLOWED, 405, text)
+}
+
+impl From<Refused> for HttpError {
+    fn from(refused: Refused) -> Self {
+        match refused.reason {
+            Reason::NotLeader | Reason::OutcomeUnknown | Reason::Busy => {
+                Self::new(StatusCode::SERVICE_UNAVAILABLE, 503, refused.text)
+            }
+            Reason::UnknownTopic => Self::new(StatusCode::NOT_FOUND, 404, refused.text),
+            _ => Self::unprocessable(422, refused.text),
+        }
+    }
 }
 
 impl From<Denial> for HttpError {

@@ -114,6 +114,7 @@ async fn serve_connection(
     let service = TowerToHyperService::new(router);
     let service = service_fn(move |mut request: hyper::Request<hyper::body::Incoming>| {
         path_aliases::canonicalize(request.uri_mut());
+        console::reroute_browser(&mut request);
         request.extensions_mut().insert(Arc::clone(&visitor));
         service.call(request)
     });
@@ -144,6 +145,7 @@ fn router(broker: &Arc<Broker>) -> Router {
         ..metrics::routes(health::routes(paths))
     });
     let paths = console::routes(Routes { audience: Audience::Browsers(Arc::default()), ..paths });
+    let paths = schemas::console_routes(paths);
     let router = paths.router.with_state(Arc::clone(broker));
     router.method_not_allowed_fallback(json::no_such_method).fallback(json::no_such_path)
 }

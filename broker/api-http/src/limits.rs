@@ -54,3 +54,18 @@ pub const SESSIONS_PER_USER_MAX: usize = 16;
 
 /// The maximum sessions of all users. A further login ends the oldest session.
 pub const SESSIONS_MAX: usize = 1024;
+
+/// How long the measured sizes and record counts of all topics are reused.
+pub const USAGE_AGE_MAX: Duration = Duration::from_secs(3);
+
+/// How long one request to drain a broker keeps starting reassignments.
+pub const DRAIN_STEP_TIME: Duration = Duration::from_secs(3);
+
+/// The maximum consumer groups that are examined to find the readers of a topic.
+pub const READERS_MAX: usize = 500;
+
+/// The maximum keys of a table that are examined to find its locks.
+pub const LOCK_KEYS_MAX: i64 = 10_000;
+
+/// The maximum displayed bytes of a table's key or value.
+pub const TABLE_VALUE_BYTES_MAX: usize = 4 << 10;

@@ -78,6 +78,25 @@ pub(crate) fn routes(mut paths: Routes) -> Routes {
     paths
 }
 
+/// Adds the routes through which the console changes schemas. They accept a session cookie, unlike the registry's own.
+pub(crate) fn console_routes(paths: Routes) -> Routes {
+    const SUBJECT: &str = "/console/api/subjects/{subject}";
+    paths
+        .serve(SUBJECT, ("ConsoleRegisterSchema", Alter, WRITES), put(subjects::register))
+        .serve(SUBJECT, ("ConsoleDeleteSubject", Alter, DELETES), delete(subjects::delete))
+        .serve(
+            &format!("{SUBJECT}/{{version}}"),
+            ("ConsoleDeleteVersion", Alter, DELETES),
+            delete(subjects::delete_version),
+        )
+        .serve(&format!("{SUBJECT}/check"), ("ConsoleCheckSchema", Describe, READS), put(subjects::check_all))
+        .serve(
+            &format!("{SUBJECT}/config"),
+            ("ConsoleSetCompatibility", Alter, CONFIGURES),
+            put(settings::set_config),
+        )
+}
+
 const READS: RequiredPermission = RequiredPermission::OnSubject(Operation::Describe);
 const WRITES: RequiredPermission = RequiredPermission::OnSubject(Operation::Write);
 const DELETES: RequiredPermission = RequiredPermission::OnSubject(Operation::Delete);

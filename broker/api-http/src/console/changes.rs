@@ -1,5 +1,4 @@
-//! The console's routes that change the cluster. All use PUT, which protects against cross-site requests: another site
-//! cannot make a browser send a PUT without a CORS preflight.
+//! Changes a topic's configs, and transfers a partition's leadership.
 
 use super::{ViewQuery, Viewer, not_found, unavailable};
 use crate::json::{HttpError, JsonBody, QueryParams};

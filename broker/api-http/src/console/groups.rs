@@ -1,18 +1,22 @@
-//! The console's consumer group views: members and lag.
+//! The console's consumer group pages: members, lag, the readers of a topic, and deletion.
 
-use super::{ViewQuery, ViewResult, Viewer, list_view, not_found, unavailable};
+use super::{Action, Done, ViewQuery, ViewResult, Viewer, done, list_view, not_found, unavailable};
 use crate::json::HttpError;
 use crate::limits::ENDS_MAX;
-use crate::limits::{INQUIRY_WAIT, ROWS_MAX};
+use crate::limits::{INQUIRY_WAIT, READERS_MAX, ROWS_MAX};
 use raftline_machines::consumer_groups::assignment_of;
+use raftline_machines::consumer_groups::limits::NAME_BYTES_MAX;
 use raftline_machines::consumer_groups::record::Assignment;
 use raftline_machines::consumer_groups::types::{
     Answer, GroupError, GroupRequest, GroupResponse, ListGroups, OffsetFetch,
 };
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::ids::GroupId;
+use raftline_services::audit::{self, AuditedChange, changes};
+use raftline_services::groups::router::{AllGroups, CoordinatorAnswer};
 use serde_json::json;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// The most consumer groups for which the console's group list shows lag. A longer list shows none, because reading
 /// each group's offsets takes a round trip to a majority of replicas.
@@ -22,8 +26,8 @@ const LAGS_MAX: usize = 20;
 type GroupProgress = BTreeMap<(String, i32), PartitionProgress>;
 
 #[derive(Default)]
-struct PartitionProgress {
-    committed: Option<u64>,
+pub(super) struct PartitionProgress {
+    pub(super) committed: Option<u64>,
     end: Option<u64>,
     member: Option<String>,
 }
@@ -36,9 +40,7 @@ impl PartitionProgress {
 
 pub(super) async fn groups(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     let Viewer { broker, context, .. } = viewer;
-    let (now, list) = (broker.clock.monotonic(), ListGroups { states: Vec::new(), types: Vec::new() });
-    let all =
-        viewer.console.groups.get(now, (), Box::pin(broker.group_router.list_groups(&list, Some(now)))).await;
+    let all = all_groups(viewer).await;
     let (total, shown) = query.window(all.groups.values().filter(|(it, _)| {
         it.group.contains(&query.filter) && broker.admission.may_see_group(context, &it.group)
     }));
@@ -80,13 +82,81 @@ pub(super) async fn group(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     }
     find_ends(viewer, &mut progress, query.first.saturating_sub(ENDS_MAX - ROWS_MAX)).await;
     let (total, shown) = query.window(&progress);
+    let topics: BTreeSet<_> = progress.keys().map(|(topic, _)| topic).collect();
     let rows = shown.into_iter().map(|((topic, partition), it)| json!({
         "topic": topic, "partition": partition, "committed": it.committed, "end": it.end, "lag": it.lag(), "member": it.member,
     }));
     Ok(list_view(
         rows,
-        json!({ "state": state, "members": members, "lag": total_lag(&progress), "total": total }),
+        json!({
+            "state": state, "members": members, "lag": total_lag(&progress), "total": total, "topics": topics,
+            "may_reset": viewer.may(Operation::Read, Resource::group(&query.name)),
+            "may_delete": viewer.may(Operation::Delete, Resource::group(&query.name)),
+        }),
     ))
+}
+
+/// Lists the groups that have committed offsets or assigned partitions in a topic, with their lag in that topic.
+pub(super) async fn readers(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
+    let topic = viewer.topic(Operation::Describe, &query.name)?;
+    let all = all_groups(viewer).await;
+    let mut visible: Vec<_> = all.groups.values().map(|(listed, _)| listed).collect();
+    visible.retain(|it| viewer.may(Operation::Describe, Resource::group(&it.group)));
+    visible.sort_by_key(|it| it.members == 0);
+    let (mut rows, mut is_whole) = (Vec::new(), all.missing == 0 && visible.len() <= READERS_MAX);
+    for listed in visible.into_iter().take(READERS_MAX) {
+        let Ok(mut progress) = committed(viewer, &listed.group).await else {
+            is_whole = false;
+            continue;
+        };
+        progress.retain(|(topic, _), _| *topic == query.name);
+        let is_assigned = async || {
+            let described = members(viewer, &listed.group).await;
+            described.is_ok_and(|(_, all)| all.iter().any(|(_, assigned)| assigned.contains_key(&query.name)))
+        };
+        if !progress.is_empty() || (listed.members > 0 && is_assigned().await) {
+            find_ends(viewer, &mut progress, 0).await;
+            rows.push(json!({ "name": listed.group, "state": listed.state, "members": listed.members, "lag": total_lag(&progress) }));
+        }
+    }
+    let shares = super::shares::readers(viewer, topic.id).await;
+    is_whole &= shares.is_some();
+    Ok(list_view(rows.into_iter().chain(shares.into_iter().flatten()), json!({ "is_whole": is_whole })))
+}
+
+pub(super) async fn delete(Action(viewer, query): Action) -> Done {
+    viewer.require(Operation::Delete, Resource::group(&query.name))?;
+    let request = GroupRequest::DeleteGroup { group: query.name };
+    let audited = changes::of_group(&request);
+    change(&viewer, request, audited).await.map(done)
+}
+
+/// Sends a request that changes an empty group to its coordinator, and audits it.
+pub(super) async fn change(
+    Viewer { broker, context, .. }: &Viewer,
+    request: GroupRequest,
+    audited: Vec<AuditedChange>,
+) -> Result<GroupResponse, HttpError> {
+    if !(1..=NAME_BYTES_MAX).contains(&request.group().map_or(0, str::len)) {
+        return Err(HttpError::malformed(format!("a group name must have 1 to {NAME_BYTES_MAX} bytes")));
+    }
+    let outcome = |asked: &Result<CoordinatorAnswer, _>| {
+        asked.as_ref().map_or(changes::command_outcome(asked), |it| changes::outcome(&it.answer))
+    };
+    let asked = Box::pin(broker.group_router.ask_group_coordinator(request, context.deadline));
+    audit::recorded(|| audited, asked, outcome).await?.answer.map_err(|error| match error {
+        GroupError::GroupIdNotFound => not_found("there is no such consumer group"),
+        GroupError::UnknownMemberId | GroupError::NonEmptyGroup => HttpError::unprocessable(
+            422,
+            "nothing was changed, because the group has members: stop its consumers first",
+        ),
+        error => unavailable(error.message()),
+    })
+}
+
+async fn all_groups(Viewer { broker, console, .. }: &Viewer) -> Arc<AllGroups> {
+    let (now, list) = (broker.clock.monotonic(), ListGroups { states: Vec::new(), types: Vec::new() });
+    console.groups.get(now, (), Box::pin(broker.group_router.list_groups(&list, Some(now)))).await
 }
 
 /// Returns a group's state and, for each member, its id, client id, host and assignment.
@@ -122,7 +192,7 @@ async fn members(
     }
 }
 
-async fn committed(viewer: &Viewer, group: &str) -> Result<GroupProgress, HttpError> {
+pub(super) async fn committed(viewer: &Viewer, group: &str) -> Result<GroupProgress, HttpError> {
     let fetch = OffsetFetch {
         group: group.to_owned(),
         member_id: None,

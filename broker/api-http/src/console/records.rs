@@ -7,6 +7,7 @@ use crate::limits::{
     BROWSED_PARTITIONS_MAX, BROWSING_PAUSE, HEADERS_MAX, PAGE_BYTES_MAX, ROWS_MAX,
     SCANNED_IN_PLACE_BYTES_MAX, VALUE_BYTES_MAX,
 };
+use axum::http::StatusCode;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -27,7 +28,12 @@ struct PartitionScan {
     partition: usize,
     group: u64,
     from: BrowseFrom,
+    /// The offset at which the scan stops.
+    up_to: u64,
+    /// A text that a record's key must contain.
     filter: String,
+    /// A text in lower case that a record's key, value or headers must contain, ignoring ASCII case.
+    search: String,
     only_committed: bool,
     records_max: usize,
     bytes_left: usize,
@@ -35,6 +41,8 @@ struct PartitionScan {
     next: u64,
     /// True if the scan reached the current end of the partition.
     is_at_end: bool,
+    /// The timestamps of the first and the last scanned record, whether or not they matched.
+    times: Option<(i64, i64)>,
     /// The matching records, each a serialised [`RecordRow`].
     found: Vec<Box<RawValue>>,
 }
@@ -62,11 +70,7 @@ pub(super) async fn records(viewer: &Viewer, query: &mut ViewQuery) -> ViewResul
         .enumerate()
         .filter(|(index, _)| query.partition.is_none_or(|it| it == *index))
         .collect();
-    let only_committed = match &*query.transactions {
-        "" | "all" => false,
-        "committed" => true,
-        _ => return Err(HttpError::malformed("the parameter `transactions` must be all or committed")),
-    };
+    let only_committed = only_committed(query)?;
     let (mut rows, mut remarks, mut is_at_end) = (Vec::new(), Vec::new(), true);
     if chosen.len() > BROWSED_PARTITIONS_MAX {
         chosen.truncate(BROWSED_PARTITIONS_MAX);
@@ -102,7 +106,10 @@ pub(super) async fn records(viewer: &Viewer, query: &mut ViewQuery) -> ViewResul
                 partition,
                 group: record.group.0,
                 from,
+                up_to: u64::MAX,
                 filter: query.filter.clone(),
+                search: String::new(),
+                times: None,
                 only_committed,
                 records_max,
                 bytes_left,
@@ -127,6 +134,66 @@ pub(super) async fn records(viewer: &Viewer, query: &mut ViewQuery) -> ViewResul
     }
     query.cursor = write_cursor(&cursor);
     Ok(list_view(rows, json!({ "cursor": query.cursor, "is_at_end": is_at_end, "remarks": remarks })))
+}
+
+/// Scans the offset ranges in the parameter `ranges` forwards, and reports how far each scan got. The browser chooses
+/// the ranges, which lets it read backwards and merge any number of partitions by time.
+pub(super) async fn messages(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
+    let (topic, only_committed) = (viewer.topic(Operation::Read, &query.name)?, only_committed(query)?);
+    let ranges = query.ranges.split(',').map(|range| {
+        let numbers: Vec<u64> = range.split(':').map(|number| number.parse().ok()).collect::<Option<_>>()?;
+        let [partition, from, up_to] = numbers[..] else { return None };
+        Some((usize::try_from(partition).ok()?, from..up_to))
+    });
+    let ranges = ranges.collect::<Option<BTreeMap<_, _>>>().filter(|all| all.len() <= BROWSED_PARTITIONS_MAX);
+    let ranges = ranges.ok_or_else(|| {
+        HttpError::malformed(format!(
+            "`ranges` must list 1 to {BROWSED_PARTITIONS_MAX} items PARTITION:FROM:UP_TO"
+        ))
+    })?;
+    if query.topic_id()?.is_some_and(|id| id != topic.id) {
+        return Err(HttpError::new(StatusCode::CONFLICT, 409, "the topic was deleted and recreated"));
+    }
+    let (outlook, mut by_leader) = (viewer.broker.liveness.snapshot(), BTreeMap::<_, VecDeque<_>>::new());
+    for (&partition, range) in &ranges {
+        let record =
+            topic.partitions.get(partition).ok_or_else(|| not_found("the topic has no such partition"))?;
+        let (leader, _) = viewer.broker.liveness.leader_and_in_sync(&outlook, record);
+        by_leader.entry(leader).or_default().push_back(PartitionScan {
+            partition,
+            group: record.group.0,
+            from: BrowseFrom::Offset(range.start),
+            up_to: range.end,
+            filter: String::new(),
+            search: query.filter.to_ascii_lowercase(),
+            only_committed,
+            records_max: ROWS_MAX,
+            bytes_left: PAGE_BYTES_MAX / ranges.len(),
+            next: range.start,
+            is_at_end: true,
+            times: None,
+            found: Vec::new(),
+        });
+    }
+    let (mut rows, mut scans) = (Vec::new(), Vec::new());
+    for (partition, outcome) in scan_all(viewer, by_leader).await {
+        scans.push(match outcome {
+            Ok(scan) => {
+                rows.extend(scan.found);
+                json!({ "partition": partition, "next": scan.next, "is_at_end": scan.is_at_end, "times": scan.times })
+            }
+            Err(why) => json!({ "partition": partition, "error": why }),
+        });
+    }
+    Ok(list_view(rows, json!({ "scans": scans })))
+}
+
+pub(super) fn only_committed(query: &ViewQuery) -> Result<bool, HttpError> {
+    match &*query.transactions {
+        "" | "all" => Ok(false),
+        "committed" => Ok(true),
+        _ => Err(HttpError::malformed("the parameter `transactions` must be all or committed")),
+    }
 }
 
 fn beginning(query: &ViewQuery, records_max: usize) -> Result<BrowseFrom, HttpError> {
@@ -197,7 +264,7 @@ async fn scan_first(
 ) -> Result<ScanOutcomes, String> {
     let inquiry = Inquiry::Excerpts {
         places: scans.iter().map(|scan| (scan.group, scan.from)).collect(),
-        records_max: if scans[0].filter.is_empty() { scans[0].records_max as u64 } else { u64::MAX },
+        records_max: scans.iter().map(PartitionScan::records_needed).max().unwrap_or(0),
         only_committed: scans[0].only_committed,
     };
     let (excerpts, batches): (Vec<Result<Excerpt, String>>, _) =
@@ -218,6 +285,13 @@ async fn scan_first(
 }
 
 impl PartitionScan {
+    /// Returns the number of records to read, which for a search is more than the number to return.
+    fn records_needed(&self) -> u64 {
+        let wanted =
+            if self.filter.is_empty() && self.search.is_empty() { self.records_max as u64 } else { u64::MAX };
+        wanted.min(self.up_to.saturating_sub(self.next))
+    }
+
     async fn run(
         mut self,
         viewer: &Viewer,
@@ -235,7 +309,7 @@ impl PartitionScan {
         let is_light = bytes <= SCANNED_IN_PLACE_BYTES_MAX && batches.iter().all(|it| is_uncompressed(it));
         let scan = move || {
             self.take(&batches).map_err(|error| format!("at offset {}: {error}", self.next))?;
-            self.is_at_end = self.next >= offsets.end;
+            self.is_at_end = self.next >= offsets.end.min(self.up_to);
             Ok(self)
         };
         if is_light {
@@ -251,6 +325,13 @@ impl PartitionScan {
 
     fn take(&mut self, batches: &[Bytes]) -> Result<(), BatchError> {
         let (filter, mut unpacked) = (memchr::memmem::Finder::new(&self.filter), 0);
+        let (search, mut lowered) = (memchr::memmem::Finder::new(&self.search), Vec::new());
+        let mut contains = |bytes: Option<&[u8]>| {
+            lowered.clear();
+            lowered.extend_from_slice(bytes.unwrap_or_default());
+            lowered.make_ascii_lowercase();
+            search.find(&lowered).is_some()
+        };
         for batch in batches {
             let view = BatchView::open(batch)?;
             for record in view.records() {
@@ -258,7 +339,19 @@ impl PartitionScan {
                 if self.found.len() >= self.records_max || self.bytes_left == 0 {
                     return Ok(());
                 }
-                if record.offset.0 >= self.next && filter.find(record.key.unwrap_or_default()).is_some() {
+                if record.offset.0 >= self.up_to {
+                    self.next = self.next.max(self.up_to);
+                    return Ok(());
+                } else if record.offset.0 < self.next {
+                    continue;
+                }
+                self.times =
+                    Some((self.times.map_or(record.timestamp.0, |(first, _)| first), record.timestamp.0));
+                let is_found = self.search.is_empty() || contains(record.key) || contains(record.value) || {
+                    record.headers
+                }
+                .any(|header| contains(Some(header.name)) || contains(header.value));
+                if is_found && filter.find(record.key.unwrap_or_default()).is_some() {
                     let (size, small) =
                         (record.value.map(<[u8]>::len), |bytes| encoded(bytes, VALUE_BYTES_MAX / 64));
                     let headers: Vec<_> = record
@@ -291,6 +384,6 @@ fn is_uncompressed(batch: &[u8]) -> bool {
     BatchHeader::decode(batch).is_ok_and(|header| matches!(header.attributes.codec(), Ok(Codec::None)))
 }
 
-fn encoded(bytes: Option<&[u8]>, bytes_max: usize) -> Option<String> {
+pub(super) fn encoded(bytes: Option<&[u8]>, bytes_max: usize) -> Option<String> {
     bytes.map(|bytes| STANDARD.encode(&bytes[..bytes.len().min(bytes_max)]))
 }

@@ -105,6 +105,8 @@ pub(super) async fn describe(Extension(viewer): Extension<Viewer>) -> Json<Value
         "can_log_in": visitor.policy.sasl && &*context.principal == ANONYMOUS,
         "csrf_token": session.as_ref().map(|session| session.csrf_token.expose()),
         "may_describe": viewer.may(Operation::Describe, Resource::CLUSTER),
+        "may_alter": viewer.may(Operation::Alter, Resource::CLUSTER),
+        "may_alter_configs": viewer.may(Operation::AlterConfigs, Resource::CLUSTER),
     }))
 }
 

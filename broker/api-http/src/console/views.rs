@@ -1,4 +1,4 @@
-//! The console's views of brokers, topics, configs, schemas, users and ACLs. Each shows only resources that the viewer
+//! The console's views of brokers, partitions, configs, schemas, users and ACLs. Each shows only resources that the viewer
 //! may describe.
 
 use super::{ViewQuery, ViewResult, Viewer, list_view, not_found};
@@ -10,7 +10,7 @@ use raftline_services::inquiry::{Inquiry, json_text};
 use raftline_services::inspection::ReplicaLogState;
 use raftline_services::schemas::settings::compatibility;
 use raftline_services::schemas::{self, Deleted, WhichVersion};
-use raftline_shard::topic_configs::{CONFIG_KEYS, effective};
+use raftline_shard::topic_configs::{CONFIG_KEYS, ValidValues, effective};
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,25 +38,6 @@ struct ReplicaCell<'a> {
 
 pub(super) async fn overview(viewer: &Viewer, _: &ViewQuery) -> ViewResult {
     Ok(viewer.broker.inspection.overview().await)
-}
-
-pub(super) async fn topics(Viewer { broker, context, .. }: &Viewer, query: &ViewQuery) -> ViewResult {
-    let image = broker.view.image();
-    let mut all: Vec<_> = image
-        .topics
-        .iter()
-        .filter(|it| it.name.contains(&query.filter) && broker.admission.may_see_topic(context, &it.name))
-        .collect();
-    all.sort_unstable_by_key(|topic| (topic.name.starts_with("__"), &topic.name));
-    let ((total, shown), mut rows, mut seen) = (query.window(all), Vec::new(), 0);
-    for topic in shown {
-        let counts = broker.inspection.count_partitions(&[topic], &mut seen).await;
-        rows.push(json!({
-            "name": topic.name, "partitions": topic.partitions.len(), "replication": topic.replication(),
-            "leaderless": counts.leaderless, "under_replicated": counts.under_replicated,
-        }));
-    }
-    Ok(list_view(rows, json!({ "total": total })))
 }
 
 /// Lists a topic's partitions. Users that may describe the cluster see the state that each replica reports. Other users
@@ -110,6 +91,11 @@ pub(super) async fn topic_configs(viewer: &Viewer, query: &ViewQuery) -> ViewRes
     let rows = CONFIG_KEYS.iter().map(|key| json!({
         "name": key.name, "value": effective(key, &topic.configs, topic.replication()), "documentation": key.documentation,
         "source": if topic.configs.contains_key(key.name) { "set for the topic" } else { "default" },
+        "default": effective(key, &BTreeMap::new(), topic.replication()),
+        "choices": match key.values {
+            ValidValues::Words(words) => words,
+            _ => &[],
+        },
     }));
     Ok(list_view(
         rows,
@@ -147,6 +133,10 @@ pub(super) async fn subject(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
         "version": found.version, "id": found.id.0, "language": found.schema.language, "text": found.schema.text,
         "versions": schemas::versions(known, name, Deleted::Excluded)?.into_keys().collect::<Value>(),
         "compatibility": viewer.may(Operation::DescribeConfigs, subject_resource(name)).then(|| compatibility(known, name).name()),
+        "references": found.schema.references.iter().map(|it| json!({ "name": it.name, "subject": it.subject, "version": it.version })).collect::<Value>(),
+        "may_write": viewer.may(Operation::Write, subject_resource(name)),
+        "may_delete": viewer.may(Operation::Delete, subject_resource(name)),
+        "may_configure": viewer.may(Operation::AlterConfigs, subject_resource(name)),
     })))
 }
 

@@ -174,6 +174,10 @@ fn grpc_permissions(method: &str) -> (&'static str, Vec<u8>) {
     match method {
         "Authenticate" | "Check" | "Watch" => ("", Vec::new()),
         "Produce" | "TraceProduce" => ("write topic:t", request!(ProduceRequest, topic: "t")),
+        "ProduceAt" => {
+            let produce = pb::ProduceRequest { topic: "t".into(), ..<_>::default() };
+            ("write topic:t", request!(ProduceAtRequest, produce: produce))
+        }
         "InitProducer" => (kafka_permissions(Api::InitProducerId), Vec::new()),
         "Fetch" | "Subscribe" => ("read topic:t", request!(FetchRequest, topic: "t")),
         "ListOffset" => ("describe topic:t", request!(ListOffsetRequest, topic: "t")),
@@ -369,6 +373,45 @@ ConsoleUsers GET /console/api/users describe cluster
 ConsoleAcls GET /console/api/acls describe cluster
 ConsoleAlterTopic PUT /console/api/topic-configs?name=t alter-configs topic:t
 ConsoleTransfer PUT /console/api/leader alter cluster
+ConsoleTopic GET /console/api/topic?name=t describe topic:t
+ConsoleCreateTopic PUT /console/api/topic?name=t create topic:t | create cluster
+ConsoleDeleteTopic DELETE /console/api/topic?name=gone delete topic:gone | delete cluster
+ConsoleAddPartitions PUT /console/api/partitions?name=t alter topic:t
+ConsoleMessages GET /console/api/messages?name=t&ranges=0:0:1 read topic:t
+ConsoleProduce PUT /console/api/records?name=t write topic:t
+ConsoleDeleteRecords DELETE /console/api/records?name=t delete topic:t
+ConsoleOffsets GET /console/api/offsets?name=t describe topic:t
+ConsoleReaders GET /console/api/readers?name=t describe topic:t
+ConsolePreviewReset GET /console/api/reset?name=g&topic=t describe group:g, describe topic:t
+ConsoleResetOffsets PUT /console/api/reset?name=g read group:g
+ConsoleDeleteGroup DELETE /console/api/group?name=gone delete group:gone
+ConsoleSetUser PUT /console/api/users?name=gone alter cluster
+ConsoleDeleteUser DELETE /console/api/users?name=gone alter cluster
+ConsoleCreateAcl PUT /console/api/acls alter cluster
+ConsoleDeleteAcl DELETE /console/api/acls alter cluster
+ConsoleQuotas GET /console/api/quotas describe-configs cluster
+ConsoleSetQuota PUT /console/api/quotas alter-configs cluster
+ConsoleHistory GET /console/api/history describe cluster
+ConsoleAlterBroker PUT /console/api/broker alter-configs cluster
+ConsolePreviewDrain GET /console/api/drain describe cluster
+ConsoleDrain PUT /console/api/drain alter cluster
+ConsoleMoves GET /console/api/moves describe cluster
+ConsoleCancelMove DELETE /console/api/moves alter cluster
+ConsoleTransactions GET /console/api/transactions describe transactional-id:x
+ConsoleTransaction GET /console/api/transaction?name=x describe transactional-id:x
+ConsoleAbort DELETE /console/api/transaction?name=x write transactional-id:x
+ConsoleShareGroups GET /console/api/share-groups?filter=workers describe group:workers | describe cluster
+ConsoleShareGroup GET /console/api/share-group?name=missing describe group:missing
+ConsoleDeleteShareGroup DELETE /console/api/share-group?name=gone delete group:gone
+ConsoleTables GET /console/api/tables describe topic:table
+ConsoleKeys GET /console/api/keys?name=table read topic:table
+ConsoleLeases GET /console/api/leases?name=t read topic:t
+ConsoleLocks GET /console/api/locks?name=t read topic:t
+ConsoleRegisterSchema PUT /console/api/subjects/t-value write topic:t
+ConsoleDeleteSubject DELETE /console/api/subjects/gone-key delete topic:gone
+ConsoleDeleteVersion DELETE /console/api/subjects/gone/1 delete topic:gone
+ConsoleCheckSchema PUT /console/api/subjects/t-value/check describe topic:t
+ConsoleSetCompatibility PUT /console/api/subjects/t-value/config alter-configs topic:t
 DescribeRegistry GET /
 DescribeRegistry GET /v1/metadata/id
 DescribeRegistry GET /v1/metadata/version
@@ -426,6 +469,15 @@ fn permission_table_covers_every_http_route() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_http_route_requires_its_permissions() {
     let secured = start_with_resources().await;
+    let configs = [("raftline.table".to_owned(), "etcd".to_owned())].into();
+    let table = pb::CreateTopicRequest { name: "table".into(), partitions: 1, configs, ..<_>::default() };
+    let created = secured.grpc().create_topic(secured.request_as("root", table)).await.unwrap();
+    assert_eq!(created.into_inner().error, None);
+    let join = m::ShareGroupHeartbeatRequest::default()
+        .with_group_id(text("workers").into())
+        .with_member_id(text("worker"))
+        .with_subscribed_topic_names(Some(vec![name("t")]));
+    until(async || (secured.connect("root").await.ask(1, &join).await.error_code == 0).then_some(())).await;
     let registered = secured.http(&secured.bearer("root"), "POST /subjects/t-value/versions", SCHEMA).await;
     let table = HTTP_PERMISSIONS.replace("GUID", &registered.split_once(r#""guid":""#).unwrap().1[..36]);
     for line in table.lines() {
@@ -441,7 +493,9 @@ async fn every_http_route_requires_its_permissions() {
                 !said.contains("t-value")
             } else {
                 said.starts_with("HTTP/1.1 403")
-                    || (rights.contains(':') && said.contains(r#""total":0"#) && api != "ConsoleGroup")
+                    || (rights.contains(':')
+                        && said.contains(r#""total":0"#)
+                        && !matches!(api, "ConsoleGroup" | "ConsoleTransaction"))
             };
             assert!(
                 is_denied == lacking.is_some() && !said.starts_with("HTTP/1.1 401"),

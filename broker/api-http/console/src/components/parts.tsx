@@ -1,0 +1,151 @@
+// Small components that all pages use.
+
+import type { ComponentChildren, JSX } from "preact";
+import { useId } from "preact/hooks";
+import type { View } from "../api";
+import { localTime, NONE } from "../format";
+
+export interface Parent {
+  children?: ComponentChildren;
+}
+
+/** The parts of the address after the section: `#/topics/NAME/TAB`. */
+export interface PageProps {
+  name: string;
+  tab?: string;
+}
+
+export const href = (...parts: (string | number)[]): string => `#/${parts.map(encodeURIComponent).join("/")}`;
+
+export function navigate(...parts: (string | number)[]): void {
+  location.hash = href(...parts);
+}
+
+/** Shows the outcome of an action for a few seconds, and announces it to screen readers. */
+export function notify(text: string): void {
+  dispatchEvent(new CustomEvent("notice", { detail: text }));
+}
+
+export const LinkTo = ({ section, name }: { section: string; name: string }) => <a href={href(section, name)}>{name}</a>;
+
+export const Badge = ({ kind, children }: Parent & { kind?: "good" | "warn" | "bad" }) => (
+  <span class={`badge ${kind ?? ""}`}>{children}</span>
+);
+
+export const Note = ({ children }: Parent) => <p class="note">{children}</p>;
+
+export const Problem = ({ text }: { text?: string }) =>
+  text ? (
+    <p class="note bad" role="alert">
+      {text}
+    </p>
+  ) : null;
+
+/** The error of a view, or a placeholder while it loads. */
+export const Status = ({ view }: { view: View<unknown> }) =>
+  view.error || view.data ? <Problem text={view.error} /> : <p class="quiet">Loading…</p>;
+
+export const Time = ({ ms }: { ms: number | null }) =>
+  ms == null ? <>{NONE}</> : <time title={new Date(ms).toJSON()}>{localTime(ms)}</time>;
+
+/** A page's title, with its actions as children. */
+export function Heading({ title, parent, children }: Parent & { title: string; parent?: [label: string, section: string] }) {
+  return (
+    <div class="heading">
+      <div>
+        {parent && (
+          <a class="parent" href={href(parent[1])}>
+            ‹ {parent[0]}
+          </a>
+        )}
+        <h1 tabIndex={-1}>{title}</h1>
+      </div>
+      <div class="actions">{children}</div>
+    </div>
+  );
+}
+
+export function Facts({ facts }: { facts: Record<string, ComponentChildren> }) {
+  return (
+    <dl class="facts">
+      {Object.entries(facts).map(([label, value]) => (
+        <div key={label}>
+          <dt>{label}</dt>
+          <dd>{value ?? NONE}</dd>
+        </div>
+      ))}
+    </dl>
+  );
+}
+
+export function Tabs({ base, tabs, current }: { base: string[]; tabs: Record<string, string>; current: string }) {
+  return (
+    <nav class="tabs" aria-label="Tabs">
+      {Object.entries(tabs).map(([key, label]) => (
+        <a key={key} href={href(...base, key)} aria-current={key === current ? "page" : undefined}>
+          {label}
+        </a>
+      ))}
+    </nav>
+  );
+}
+
+interface FieldProps {
+  label: string;
+  hint?: string;
+}
+
+function Field({
+  label,
+  hint,
+  control,
+}: FieldProps & { control: (ids: { id: string; "aria-describedby"?: string }) => JSX.Element }) {
+  const id = useId();
+  return (
+    <div class="field">
+      <label for={id}>{label}</label>
+      {control({ id, "aria-describedby": hint && `${id}-hint` })}
+      {hint && <small id={`${id}-hint`}>{hint}</small>}
+    </div>
+  );
+}
+
+export const Input = ({ label, hint, ...rest }: FieldProps & JSX.InputHTMLAttributes<HTMLInputElement>) => (
+  <Field label={label} hint={hint} control={(ids) => <input autocomplete="off" spellcheck={false} {...ids} {...rest} />} />
+);
+
+export const TextArea = ({ label, hint, ...rest }: FieldProps & JSX.TextareaHTMLAttributes<HTMLTextAreaElement>) => (
+  <Field label={label} hint={hint} control={(ids) => <textarea spellcheck={false} rows={3} {...ids} {...rest} />} />
+);
+
+interface SelectProps extends FieldProps {
+  name?: string;
+  /** The values, or the label of each value. */
+  options: string[] | Record<string, string>;
+  initial?: string;
+  onChange?: (value: string) => void;
+}
+
+export function Select({ label, hint, name, options, initial, onChange }: SelectProps) {
+  const pairs = Array.isArray(options) ? options.map((it) => [it, it]) : Object.entries(options);
+  // The `selected` attribute only sets the default, so a live update does not undo the user's choice.
+  const preselect = (option: HTMLOptionElement | null) => {
+    if (option && option.value === initial && !option.defaultSelected) option.defaultSelected = true;
+  };
+  const control = (ids: object) => (
+    <select {...ids} name={name} onChange={(event) => onChange?.(event.currentTarget.value)}>
+      {pairs.map(([value, text]) => (
+        <option key={value} value={value} ref={preselect}>
+          {text}
+        </option>
+      ))}
+    </select>
+  );
+  return <Field label={label} hint={hint} control={control} />;
+}
+
+export const Checkbox = ({ label, ...rest }: { label: string } & JSX.InputHTMLAttributes<HTMLInputElement>) => (
+  <label class="checkbox">
+    <input type="checkbox" {...rest} /> {label}
+  </label>
+);

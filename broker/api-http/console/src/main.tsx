@@ -1,0 +1,187 @@
+// The console's frame: navigation, login and notices. Each module in pages/ renders one section.
+
+import { type ComponentType, render } from "preact";
+import { useEffect, useErrorBoundary, useLayoutEffect, useState } from "preact/hooks";
+import { loadSession, messageOf, send, session } from "./api";
+import { fromText, toBase64 } from "./codec/bytes";
+import { Form, type Values } from "./components/forms";
+import { Heading, href, Input, type PageProps, type Parent, Problem } from "./components/parts";
+import { Brokers, Overview } from "./pages/cluster";
+import { BrokerConfigs } from "./pages/configs";
+import { Group, Groups } from "./pages/groups";
+import { Audit } from "./pages/messages";
+import { Subject, Subjects } from "./pages/schemas";
+import { Acls, Quotas, Users } from "./pages/security";
+import { ShareGroup, ShareGroups } from "./pages/shares";
+import { KeyValueTable, Tables } from "./pages/tables";
+import { Topic, Topics } from "./pages/topics";
+import { Transaction, Transactions } from "./pages/transactions";
+
+interface Section {
+  label: string;
+  /** The page at `#/SECTION`. */
+  All: ComponentType;
+  /** The page at `#/SECTION/NAME/TAB`. */
+  One?: ComponentType<PageProps>;
+  /** Whether the navigation leaves a gap above this section. */
+  startsGroup?: boolean;
+}
+
+const SECTIONS = new Map<string, Section>([
+  ["overview", { label: "Overview", All: Overview }],
+  ["brokers", { label: "Brokers", All: Brokers }],
+  ["topics", { label: "Topics", All: Topics, One: Topic, startsGroup: true }],
+  ["groups", { label: "Consumer groups", All: Groups, One: Group }],
+  ["shares", { label: "Share groups", All: ShareGroups, One: ShareGroup }],
+  ["transactions", { label: "Transactions", All: Transactions, One: Transaction }],
+  ["schemas", { label: "Schemas", All: Subjects, One: Subject }],
+  ["tables", { label: "Tables", All: Tables, One: KeyValueTable }],
+  ["users", { label: "Users", All: Users, startsGroup: true }],
+  ["acls", { label: "ACLs", All: Acls }],
+  ["quotas", { label: "Quotas", All: Quotas }],
+  ["audit", { label: "Audit log", All: Audit }],
+  ["configs", { label: "Broker configs", All: BrokerConfigs, startsGroup: true }],
+]);
+
+function Console() {
+  const [hash, setHash] = useState(location.hash);
+  // `loads` counts the session's loads. Each one renders the page anew, with that session's permissions.
+  const [{ loads, error }, setLoaded] = useState<{ loads: number; error?: string }>({ loads: 0 });
+  const [isMenuOpen, setMenuOpen] = useState(false);
+  const reload = () =>
+    loadSession().then(
+      () => setLoaded((old) => ({ loads: old.loads + 1 })),
+      (failure) => setLoaded((old) => ({ ...old, error: messageOf(failure) })),
+    );
+  useLayoutEffect(() => {
+    addEventListener("hashchange", () => setHash(location.hash));
+    addEventListener("session-changed", () => void reload());
+    void reload();
+  }, []);
+
+  const [asked = "", name, tab] = hash.split("/").slice(1).map(unescaped);
+  const logsIn = session.needs_login || (asked === "login" && session.can_log_in);
+  const key = SECTIONS.has(asked) ? asked : session.may_describe ? "overview" : "topics";
+  const { label, All, One } = SECTIONS.get(key)!;
+  const title = logsIn ? "Log in" : (One && name) || label;
+  useLayoutEffect(() => {
+    document.title = `${title} · Raftline`;
+    document.querySelector("h1")?.focus();
+    setMenuOpen(false);
+  }, [title, key, loads]);
+
+  const logOut = () => void send("DELETE", "session").then(reload, reload);
+  return (
+    <>
+      <header class={isMenuOpen ? "open" : undefined}>
+        <div class="brand">
+          <img src="/console/icon.svg" alt="" width="24" height="24" />
+          <strong>Raftline</strong>
+          <button aria-expanded={isMenuOpen} onClick={() => setMenuOpen(!isMenuOpen)}>
+            Menu
+          </button>
+        </div>
+        <nav aria-label="Pages">
+          {loads > 0 &&
+            !session.needs_login &&
+            [...SECTIONS].map(([section, it]) => (
+              <a
+                key={section}
+                href={href(section)}
+                class={it.startsGroup ? "gap" : undefined}
+                aria-current={section === key ? "page" : undefined}
+              >
+                {it.label}
+              </a>
+            ))}
+        </nav>
+        <div id="who">
+          {session.cluster && (
+            <p>
+              {session.cluster} · broker {session.node}
+              <br />
+              {session.principal}
+            </p>
+          )}
+          <div class="actions">
+            {session.can_log_in && <a href={href("login")}>Log in</a>}
+            {session.csrf_token && <button onClick={logOut}>Log out</button>}
+            <button onClick={switchTheme}>Light/dark</button>
+          </div>
+          <a href="/console/licenses.txt">Licences</a>
+        </div>
+        {/* Orca ignores the heading's focus if the link that had the focus disappeared with its page. */}
+        <p class="spoken" aria-live="polite">
+          {loads > 0 && `Page ${[title, tab].filter(Boolean).join(", ")}`}
+        </p>
+      </header>
+      <main>
+        <Problem text={error} />
+        {loads > 0 && (
+          <Boundary key={`${loads}/${key}/${name}`}>
+            {logsIn ? <Login onDone={reload} /> : name && One ? <One name={name} tab={tab} /> : <All />}
+          </Boundary>
+        )}
+        <Notice />
+      </main>
+    </>
+  );
+}
+
+/** Confines a rendering error to one page, so that the navigation keeps working. */
+function Boundary({ children }: Parent) {
+  const error: unknown = useErrorBoundary((failure) => console.error(failure))[0];
+  return error ? <Problem text={`This page cannot be shown: ${messageOf(error)}`} /> : <>{children}</>;
+}
+
+function Login({ onDone }: { onDone: () => Promise<void> }) {
+  async function submit(values: Values) {
+    const basic = toBase64(fromText(`${values("user")}:${values("password")}`));
+    await send("PUT", "session", {}, undefined, {
+      authorization: values("token") ? `Bearer ${values("token")}` : `Basic ${basic}`,
+    });
+    await onDone();
+  }
+  return (
+    <div class="card login">
+      <Heading title="Log in" />
+      <Form submit={submit} buttons={<button class="primary">Log in</button>}>
+        <Input label="User" name="user" autocomplete="username" />
+        <Input label="Password" name="password" type="password" autocomplete="current-password" />
+        <Input label="Or a token" name="token" type="password" />
+      </Form>
+    </div>
+  );
+}
+
+function Notice() {
+  const [notice, setNotice] = useState<{ text: string }>();
+  useEffect(() => addEventListener("notice", (event) => setNotice({ text: (event as CustomEvent<string>).detail })), []);
+  useEffect(() => {
+    const timer = setTimeout(() => setNotice(undefined), 8000);
+    return () => clearTimeout(timer);
+  }, [notice]);
+  return (
+    <div id="notice" role="status">
+      {notice && <p>{notice.text}</p>}
+    </div>
+  );
+}
+
+function unescaped(part: string): string {
+  try {
+    return decodeURIComponent(part);
+  } catch {
+    return part;
+  }
+}
+
+function switchTheme() {
+  const { style } = document.documentElement;
+  const isDark = style.colorScheme ? style.colorScheme === "dark" : matchMedia("(prefers-color-scheme: dark)").matches;
+  localStorage.setItem("colours", (style.colorScheme = isDark ? "light" : "dark"));
+  dispatchEvent(new Event("theme-changed"));
+}
+
+document.documentElement.style.colorScheme = localStorage.getItem("colours") ?? "";
+render(<Console />, document.body);

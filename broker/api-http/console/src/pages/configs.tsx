@@ -1,0 +1,127 @@
+// The configs of a topic, which can be edited in their rows, and the startup options of this broker.
+
+import type { ComponentChildren } from "preact";
+import { useLayoutEffect, useRef, useState } from "preact/hooks";
+import { send, session, useView } from "../api";
+import { Form, type Values } from "../components/forms";
+import { Badge, Heading, Input, Note, Select, Status } from "../components/parts";
+import { Filter, Table } from "../components/table";
+import { configValue, editableValue, NONE, parseConfig, unitHint } from "../format";
+
+interface Config {
+  name: string;
+  value: string | null;
+  source: string | null;
+  documentation: string;
+  default?: string;
+  choices?: string[];
+}
+
+const isChanged = (it: Config) => it.source != null && it.source !== "default";
+
+export function TopicConfigs({ name }: { name: string }) {
+  const view = useView<{ rows: Config[]; may_alter: boolean }>("topic-configs", { name });
+  const value = (it: Config) => (view.data?.may_alter ? <Editor topic={name} config={it} /> : <Value config={it} />);
+  return (
+    <>
+      <Status view={view} />
+      {view.data && <Configs rows={view.data.rows} value={value} />}
+    </>
+  );
+}
+
+export function BrokerConfigs() {
+  const view = useView<{ rows: Config[] }>("broker-configs");
+  return (
+    <>
+      <Heading title="Broker configs" />
+      <Note>These are the startup options of broker {session.node}. Topic configs are on each topic's page.</Note>
+      <Status view={view} />
+      {view.data && <Configs rows={view.data.rows} value={(it) => <Value config={it} />} />}
+    </>
+  );
+}
+
+function Configs({ rows, value }: { rows: Config[]; value: (config: Config) => ComponentChildren }) {
+  const [filter, setFilter] = useState("");
+  const matching = rows.filter((it) => it.name.includes(filter.trim().toLowerCase()));
+  const name = (it: Config) => (
+    <>
+      <b>{it.name}</b>
+      <small>{it.documentation}</small>
+    </>
+  );
+  return (
+    <div class="configs">
+      <Filter label="Name contains" onChange={setFilter} />
+      <Table
+        label="Configs"
+        rows={[...matching.filter(isChanged), ...matching.filter((it) => !isChanged(it))]}
+        rowKey={(it) => it.name}
+        empty="Nothing matches the filter."
+        columns={[
+          { title: "Config", kind: "wide", cell: name },
+          { title: "Value", kind: "wide", cell: value },
+          { title: "Source", cell: (it) => (isChanged(it) ? <Badge kind="warn">{it.source}</Badge> : (it.source ?? "not set")) },
+        ]}
+      />
+    </div>
+  );
+}
+
+function Value({ config: { name, value } }: { config: Config }) {
+  const human = value ? configValue(name, value) : NONE;
+  return (
+    <span>
+      {human} {value && human !== value && <small>{value}</small>}
+    </span>
+  );
+}
+
+function Editor({ topic, config }: { topic: string; config: Config }) {
+  const { name, value, choices } = config;
+  const [isEditing, setEditing] = useState<boolean>();
+  const cell = useRef<HTMLDivElement>(null);
+  useLayoutEffect(() => {
+    if (isEditing != null) cell.current?.querySelector<HTMLElement>("input, select, button")?.focus();
+  }, [isEditing]);
+  async function submit(values: Values) {
+    const wanted = values("reset") ? null : parseConfig(name, values("value"));
+    await send("PUT", "topic-configs", { name: topic }, { [name]: wanted });
+    return wanted == null ? `Reset ${name} to its default.` : `Set ${name} to ${configValue(name, wanted)}.`;
+  }
+  const buttons = (
+    <>
+      <button class="primary">Save</button>
+      {isChanged(config) && (
+        <button name="reset" value="yes">
+          Reset to default
+        </button>
+      )}
+      <button type="button" onClick={() => setEditing(false)}>
+        Cancel
+      </button>
+    </>
+  );
+  const hint = `${unitHint(name) ?? ""} Default: ${configValue(name, config.default ?? "") || "none"}.`;
+  return (
+    <div ref={cell} class="editor" onKeyDown={(event) => event.key === "Escape" && isEditing && setEditing(false)}>
+      {isEditing ? (
+        <Form submit={submit} buttons={buttons} onDone={() => setEditing(false)}>
+          {choices?.length ? (
+            <Select label="New value" name="value" options={choices} initial={value ?? ""} hint={hint} />
+          ) : (
+            <Input label="New value" name="value" defaultValue={editableValue(name, value ?? "")} hint={hint} />
+          )}
+        </Form>
+      ) : (
+        <>
+          <Value config={config} />
+          <button aria-label={`Edit ${name}`} onClick={() => setEditing(true)}>
+            Edit
+          </button>
+        </>
+      )}
+    </div>
+  );
+}

@@ -1,0 +1,263 @@
+// Users, ACLs and quotas.
+
+import { useState } from "preact/hooks";
+import { send, session } from "../api";
+import { Action, type Closable, Dialog, Opener, type Values } from "../components/forms";
+import { Badge, Heading, Input, Note, Select } from "../components/parts";
+import { List } from "../components/table";
+import { bytes, count, editableValue, parseConfig } from "../format";
+
+interface User {
+  name: string;
+  mechanisms: string[];
+}
+
+type Acl = Record<"principal" | "permission" | "operation" | "resource" | "name" | "pattern" | "hosts", string>;
+
+interface Quota {
+  /** The names by entity type. Null is the default for that type. */
+  entity: Record<string, string | null>;
+  key: string;
+  rate: number;
+}
+
+export function Users() {
+  async function setPassword(name: string, values: Values) {
+    await send("PUT", "users", { name }, { password: values("password") });
+    return `Set the password of ${name}.`;
+  }
+  const password = (
+    <>
+      <Input label="Password" name="password" type="password" autocomplete="new-password" required />
+      {!isSecureContext && <Note>This connection does not use TLS, so the password is sent in plain text.</Note>}
+    </>
+  );
+  const actions = ({ name }: User) => (
+    <>
+      <Action
+        label="Set password"
+        of={`of ${name}`}
+        title={`Set the password of ${name}`}
+        submit={(values) => setPassword(name, values)}
+      >
+        {password}
+      </Action>
+      <Action
+        label="Delete"
+        of={`user ${name}`}
+        title={`Delete user ${name}?`}
+        kind="danger"
+        submit={() => send("DELETE", "users", { name }).then(() => `Deleted user ${name}.`)}
+      >
+        <p>The user can no longer log in. Its ACLs and quotas remain.</p>
+      </Action>
+    </>
+  );
+  return (
+    <>
+      <Heading title="Users">
+        {session.may_alter && (
+          <Action label="Create user" kind="primary" submit={(values) => setPassword(values("name").trim(), values)}>
+            <Input label="Name" name="name" required hint="If the user exists, its password is replaced." />
+            {password}
+          </Action>
+        )}
+      </Heading>
+      <List<User>
+        label="Users"
+        view="users"
+        filter="Name contains"
+        empty="There are no users with a password yet."
+        rowKey={(it) => it.name}
+        columns={[
+          { title: "User", kind: "wide", cell: (it) => <b>{it.name}</b> },
+          { title: "Mechanisms", kind: "wide", cell: (it) => it.mechanisms.join(", ") },
+          session.may_alter && { title: "Actions", kind: "buttons", cell: actions },
+        ]}
+      />
+    </>
+  );
+}
+
+const describeAcl = (it: Acl) =>
+  `${it.permission} ${it.principal} ${it.operation} on ${it.resource} ${it.name}${it.pattern === "prefixed" ? "*" : ""}`;
+
+export function Acls() {
+  const remove = (it: Acl) => (
+    <Action
+      label="Delete"
+      of={`ACL ${describeAcl(it)}`}
+      title="Delete this ACL?"
+      kind="danger"
+      submit={() => send("DELETE", "acls", {}, it).then(() => "Deleted the ACL.")}
+    >
+      <p>
+        <code>{describeAcl(it)}</code>
+      </p>
+    </Action>
+  );
+  return (
+    <>
+      <Heading title="ACLs">
+        {session.may_alter && <Opener label="Create ACL" kind="primary" dialog={(close) => <CreateAcl close={close} />} />}
+      </Heading>
+      <List<Acl, { enforced: boolean }>
+        label="ACLs"
+        view="acls"
+        filter="Principal or resource contains"
+        empty="There are no ACLs yet."
+        rowKey={(it) => JSON.stringify(it)}
+        above={(data) =>
+          data?.enforced === false && <p class="note warn">ACLs are not enforced until the brokers run with --acls enforce.</p>
+        }
+        columns={[
+          { title: "Principal", kind: "wide", cell: (it) => <b>{it.principal}</b> },
+          { title: "Permission", cell: (it) => <Badge kind={it.permission === "allow" ? "good" : "bad"}>{it.permission}</Badge> },
+          { title: "Operation", cell: (it) => it.operation },
+          { title: "Resource", cell: (it) => it.resource },
+          { title: "Name", cell: (it) => it.name },
+          { title: "Pattern", cell: (it) => it.pattern },
+          { title: "Hosts", cell: (it) => it.hosts },
+          session.may_alter && { title: "Actions", kind: "buttons", cell: remove },
+        ]}
+      />
+    </>
+  );
+}
+
+const OPERATIONS: Record<string, string[]> = {
+  topic: ["read", "write", "create", "delete", "alter", "describe", "describe-configs", "alter-configs", "all"],
+  group: ["read", "describe", "delete", "all"],
+  cluster: ["describe", "alter", "create", "delete", "describe-configs", "alter-configs", "idempotent-write", "all"],
+  "transactional-id": ["write", "describe", "all"],
+};
+
+function CreateAcl({ close }: Closable) {
+  const [resource, setResource] = useState("topic");
+  async function submit(values: Values) {
+    const principal = values("principal").trim();
+    const acl: Acl = {
+      principal: principal.includes(":") ? principal : `User:${principal}`,
+      permission: values("permission"),
+      operation: values("operation"),
+      resource,
+      name: values("name") || "kafka-cluster",
+      pattern: values("pattern") || "literal",
+      hosts: values("hosts").trim() || "*",
+    };
+    await send("PUT", "acls", {}, acl);
+    return `Created the ACL: ${describeAcl(acl)}.`;
+  }
+  return (
+    <Dialog title="Create ACL" confirm="Create ACL" submit={submit} close={close}>
+      <Input label="Principal" name="principal" required hint="A user name, User:NAME, or User:* for everyone." />
+      <div class="row">
+        <Select label="Resource type" options={Object.keys(OPERATIONS)} onChange={setResource} />
+        {resource !== "cluster" && (
+          <>
+            <Input label="Resource name" name="name" required hint="* matches all names." />
+            <Select label="Pattern" name="pattern" options={["literal", "prefixed"]} />
+          </>
+        )}
+      </div>
+      <div class="row">
+        <Select label="Permission" name="permission" options={["allow", "deny"]} />
+        <Select key={resource} label="Operation" name="operation" options={OPERATIONS[resource]!} />
+        <Input label="Hosts" name="hosts" placeholder="*" hint="An IP address or range." />
+      </div>
+    </Dialog>
+  );
+}
+
+const QUOTAS: Record<string, string> = {
+  producer_byte_rate: "Produce rate",
+  consumer_byte_rate: "Consume rate",
+  request_percentage: "Request time",
+  connection_creation_rate: "Connection rate",
+};
+const ENTITY_TYPES = { user: "User", "client-id": "Client id", ip: "IP address" };
+const LIMIT_HINT = "Bytes per second such as 10MiB, percent of a thread, or connections per second. It applies on each broker.";
+
+const describeEntity = ({ entity }: Quota) =>
+  Object.entries(entity)
+    .map(([type, name]) => (name == null ? `default ${type}` : `${type} ${name}`))
+    .join(", ");
+
+export function Quotas() {
+  async function set(entity: Quota["entity"], key: string, limit: string) {
+    const rate = Number(parseConfig(key, limit));
+    if (!(rate > 0 && Number.isFinite(rate)))
+      throw new Error("The limit must be a number above 0. A byte rate may have a unit, such as 10MiB.");
+    await send("PUT", "quotas", {}, { entity, key, rate });
+    return "Saved the quota.";
+  }
+  function create(values: Values) {
+    const given = Object.keys(ENTITY_TYPES).filter((type) => values(type));
+    if (!given.length) throw new Error("Enter a user, a client id or an IP address.");
+    return set(
+      Object.fromEntries(given.map((type) => [type, values(type) === "*" ? null : values(type)])),
+      values("key"),
+      values("limit"),
+    );
+  }
+  const limit = ({ key, rate }: Quota) =>
+    key.endsWith("byte_rate") ? `${bytes(rate)}/s` : `${count(rate)}${key === "request_percentage" ? " %" : "/s"}`;
+  function actions(it: Quota) {
+    const name = `${it.key} of ${describeEntity(it)}`;
+    return (
+      <>
+        <Action
+          label="Edit"
+          of={name}
+          title={`Edit ${name}`}
+          confirm="Save"
+          submit={(values) => set(it.entity, it.key, values("limit"))}
+        >
+          <Input label="Limit" name="limit" required defaultValue={editableValue(it.key, `${it.rate}`)} hint={LIMIT_HINT} />
+        </Action>
+        <Action
+          label="Delete"
+          of={name}
+          title="Delete this quota?"
+          kind="danger"
+          submit={() => send("PUT", "quotas", {}, { ...it, rate: null }).then(() => "Deleted the quota.")}
+        >
+          <p>
+            <code>{name}</code>
+          </p>
+        </Action>
+      </>
+    );
+  }
+  return (
+    <>
+      <Heading title="Quotas">
+        {session.may_alter_configs && (
+          <Action label="Create quota" kind="primary" submit={create}>
+            <p>Enter a user, a client id or both. The connection rate applies to an IP address. * sets the default.</p>
+            <div class="row">
+              {Object.entries(ENTITY_TYPES).map(([type, label]) => (
+                <Input key={type} label={label} name={type} />
+              ))}
+            </div>
+            <Select label="Quota" name="key" options={QUOTAS} />
+            <Input label="Limit" name="limit" required hint={LIMIT_HINT} />
+          </Action>
+        )}
+      </Heading>
+      <List<Quota>
+        label="Quotas"
+        view="quotas"
+        filter="Entity contains"
+        empty="There are no quotas yet."
+        rowKey={(it) => JSON.stringify([it.entity, it.key])}
+        columns={[
+          { title: "Entity", kind: "wide", cell: (it) => <b>{describeEntity(it)}</b> },
+          { title: "Quota", cell: (it) => QUOTAS[it.key] ?? it.key },
+          { title: "Limit", kind: "number", cell: limit },
+          session.may_alter_configs && { title: "Actions", kind: "buttons", cell: actions },
+        ]}
+      />
+    </>
+  );
+}

@@ -1,0 +1,302 @@
+// The topic list, and a topic's page with its actions.
+
+import { useState } from "preact/hooks";
+import { get, type Listing, send, useView } from "../api";
+import { Action, type Closable, Dialog, Opener, pairs, type Values } from "../components/forms";
+import {
+  Badge,
+  Facts,
+  Heading,
+  Input,
+  LinkTo,
+  navigate,
+  Note,
+  type PageProps,
+  Select,
+  Status,
+  Tabs,
+  TextArea,
+} from "../components/parts";
+import { List, PAGE_ROWS, Table } from "../components/table";
+import { bytes, configValue, count, parseConfig, perSecond, plural } from "../format";
+import type { Offsets } from "../scan";
+import { TopicConfigs } from "./configs";
+import { GroupState } from "./groups";
+import { Messages } from "./messages";
+import { Partitions, RaftState } from "./partitions";
+import { ProduceDialog } from "./produce";
+
+interface TopicFacts {
+  partitions: number;
+  replication: number;
+  records: number | null;
+  size: number | null;
+  rate: number | null;
+  cleanup: string | null;
+}
+
+interface TopicRow extends TopicFacts {
+  name: string;
+  leaderless: number;
+  under_replicated: number;
+}
+
+interface TopicSummary extends TopicFacts {
+  id: string;
+  retention_ms: string | null;
+  may_read: boolean;
+  may_write: boolean;
+  may_add_partitions: boolean;
+  may_delete_records: boolean;
+  may_delete: boolean;
+}
+
+interface Reader {
+  name: string;
+  state: string;
+  members: number;
+  lag: number | null;
+  is_share?: boolean;
+}
+
+export function Topics() {
+  function state(it: TopicRow) {
+    if (it.leaderless) return <Badge kind="bad">{count(it.leaderless)} without a leader</Badge>;
+    return it.under_replicated ? (
+      <Badge kind="warn">{count(it.under_replicated)} under-replicated</Badge>
+    ) : (
+      <Badge kind="good">in sync</Badge>
+    );
+  }
+  return (
+    <>
+      <Heading title="Topics">
+        <CreateTopic />
+      </Heading>
+      <List<TopicRow>
+        label="Topics"
+        view="topics"
+        filter="Name contains"
+        sort="name"
+        empty="There are no topics yet."
+        rowKey={(it) => it.name}
+        columns={[
+          { title: "Topic", sort: "name", kind: "wide", cell: (it) => <LinkTo section="topics" name={it.name} /> },
+          { title: "Partitions", sort: "partitions", kind: "number", cell: (it) => count(it.partitions) },
+          { title: "Replicas", sort: "replication", kind: "number", cell: (it) => it.replication },
+          { title: "Records", sort: "records", kind: "number", cell: (it) => count(it.records) },
+          { title: "Size", sort: "size", kind: "number", cell: (it) => bytes(it.size) },
+          { title: "Rate", sort: "rate", kind: "number", cell: (it) => perSecond(it.rate) },
+          { title: "Cleanup", sort: "cleanup", cell: (it) => it.cleanup },
+          { title: "State", cell: state },
+        ]}
+      />
+    </>
+  );
+}
+
+function CreateTopic() {
+  async function submit(values: Values) {
+    const name = values("name").trim();
+    const given = [...["cleanup.policy", "retention.ms"].map((key) => [key, values(key)] as const), ...pairs(values("configs"))];
+    const configs = Object.fromEntries(given.filter(([, value]) => value).map(([key, value]) => [key, parseConfig(key, value)]));
+    await send(
+      "PUT",
+      "topic",
+      { name },
+      { partitions: Number(values("partitions")), replication: Number(values("replication")), configs },
+    );
+    navigate("topics", name);
+    return `Created topic ${name}.`;
+  }
+  const policies = { "": "Default", delete: "delete", compact: "compact", "compact,delete": "compact,delete" };
+  return (
+    <Action label="Create topic" kind="primary" submit={submit}>
+      <Input label="Name" name="name" required />
+      <div class="row">
+        <Input label="Partitions" name="partitions" type="number" min={1} placeholder="Default" />
+        <Input label="Replication factor" name="replication" type="number" min={1} placeholder="Default" />
+      </div>
+      <div class="row">
+        <Select label="Cleanup policy" name="cleanup.policy" options={policies} />
+        <Input label="Retention" name="retention.ms" placeholder="Default" hint="Such as 12h or 7d. -1 is unlimited." />
+      </div>
+      <TextArea label="Other configs" name="configs" hint="One NAME=VALUE on each line, such as retention.bytes=10GiB." />
+    </Action>
+  );
+}
+
+const TABS = { messages: "Messages", partitions: "Partitions", consumers: "Consumers", configs: "Configs", raft: "Raft" };
+
+export function Topic({ name, tab }: PageProps) {
+  const view = useView<TopicSummary>("topic", { name }, 2000);
+  const topic = view.data;
+  return (
+    <>
+      <Heading title={name} parent={["Topics", "topics"]}>
+        {topic?.may_write && (
+          <Opener
+            label="Produce"
+            kind="primary"
+            dialog={(close) => <ProduceDialog name={name} partitions={topic.partitions} close={close} />}
+          />
+        )}
+        {topic?.may_add_partitions && <AddPartitions name={name} partitions={topic.partitions} />}
+        {topic?.may_delete_records && (
+          <Opener
+            label="Delete records"
+            kind="danger"
+            dialog={(close) => <DeleteRecords name={name} id={topic.id} close={close} />}
+          />
+        )}
+        {topic?.may_delete && (
+          <Opener
+            label="Delete topic"
+            kind="danger"
+            dialog={(close) => <DeleteTopic name={name} id={topic.id} close={close} />}
+          />
+        )}
+      </Heading>
+      <Status view={view} />
+      {topic && (
+        <TopicDetails key={topic.id} name={name} topic={topic} tab={tab ?? (topic.may_read ? "messages" : "partitions")} />
+      )}
+    </>
+  );
+}
+
+function TopicDetails({ name, topic, tab }: { name: string; topic: TopicSummary; tab: string }) {
+  const readers = useView<Listing<Reader> & { is_whole: boolean }>("readers", { name }, 10_000);
+  const groups = readers.data?.rows;
+  const links = groups
+    ?.slice(0, 3)
+    .map((it, nth) => [nth > 0 && ", ", <LinkTo section={it.is_share ? "shares" : "groups"} name={it.name} />]);
+  return (
+    <>
+      <Facts
+        facts={{
+          Records: count(topic.records),
+          Size: bytes(topic.size),
+          Rate: perSecond(topic.rate),
+          Partitions: count(topic.partitions),
+          Replicas: topic.replication,
+          Cleanup: topic.cleanup,
+          Retention: topic.cleanup === "compact" ? null : topic.retention_ms && configValue("retention.ms", topic.retention_ms),
+          "Read by": groups && (groups.length ? [links, groups.length > 3 && ` and ${groups.length - 3} more`] : "no group"),
+        }}
+      />
+      <Tabs base={["topics", name]} tabs={TABS} current={tab} />
+      {tab === "messages" && <Messages name={name} />}
+      {tab === "partitions" && <Partitions name={name} />}
+      {tab === "configs" && <TopicConfigs name={name} />}
+      {tab === "raft" && <RaftState name={name} />}
+      {tab === "consumers" && (
+        <>
+          <Status view={readers} />
+          {readers.data?.is_whole === false && <Note>Some groups were not examined, so the list may be incomplete.</Note>}
+          {groups && (
+            <Table
+              label="Consumer groups"
+              rows={groups}
+              rowKey={(it) => it.name}
+              empty="No group reads this topic."
+              columns={[
+                {
+                  title: "Group",
+                  kind: "wide",
+                  cell: (it) => <LinkTo section={it.is_share ? "shares" : "groups"} name={it.name} />,
+                },
+                { title: "Type", cell: (it) => (it.is_share ? "share" : "consumer") },
+                { title: "State", cell: (it) => <GroupState state={it.state} /> },
+                { title: "Members", kind: "number", cell: (it) => it.members },
+                { title: "Lag in this topic", kind: "number", cell: (it) => count(it.lag) },
+              ]}
+            />
+          )}
+        </>
+      )}
+    </>
+  );
+}
+
+function AddPartitions({ name, partitions }: { name: string; partitions: number }) {
+  async function submit(values: Values) {
+    const total = Number(values("total"));
+    await send("PUT", "partitions", { name }, { total });
+    return `${name} now has ${plural(total, "partition")}.`;
+  }
+  return (
+    <Action label="Add partitions" submit={submit}>
+      <p>
+        {name} has {plural(partitions, "partition")}. Partitions cannot be removed again, and keys may move to other partitions.
+      </p>
+      <Input label="New total" name="total" type="number" min={partitions + 1} required />
+    </Action>
+  );
+}
+
+/** The topic as it was when a dialog opened. A topic that is recreated meanwhile has another id, and is not affected. */
+type Target = Closable & { name: string; id: string };
+
+const NameCheck = ({ name }: { name: string }) => <Input label={`Type ${name} to confirm`} name="confirmation" required />;
+
+function checkName(values: Values, name: string) {
+  if (values("confirmation").trim() !== name) throw new Error("Nothing was deleted: the name does not match.");
+}
+
+function DeleteTopic({ name, id: current, close }: Target) {
+  const [id] = useState(current);
+  async function submit(values: Values) {
+    checkName(values, name);
+    await send("DELETE", "topic", { name, id });
+    navigate("topics");
+    return `Deleted topic ${name}.`;
+  }
+  return (
+    <Dialog title={`Delete topic ${name}?`} confirm="Delete topic" isDestructive submit={submit} close={close}>
+      <p>This permanently deletes the topic and all its records.</p>
+      <NameCheck name={name} />
+    </Dialog>
+  );
+}
+
+function DeleteRecords({ name, id: current, close }: Target) {
+  const [id] = useState(current);
+  const [from, setFrom] = useState("end");
+  async function submit(values: Values) {
+    checkName(values, name);
+    const number = from === "time" ? Math.max(0, Date.parse(values("time"))) : values("offset");
+    const [{ rows }, only] = [await get<Offsets>("offsets", { name, from, number }), values("partition")];
+    const ends = [...rows.entries()]
+      .filter(([partition]) => !only || partition === Number(only))
+      .map(([partition, range]) => {
+        if (!range) throw new Error(`Nothing was deleted, because partition ${partition} has no leader. Try again.`);
+        // An offset beyond the end is passed on, so that the broker rejects it instead of deleting everything.
+        return [partition, from === "offset" ? Number(number) : range[0]];
+      });
+    if (!ends.length) throw new Error(`The topic has no partition ${only}.`);
+    try {
+      for (let at = 0; at < ends.length; at += PAGE_ROWS)
+        await send("DELETE", "records", { name, id }, { up_to: ends.slice(at, at + PAGE_ROWS) });
+    } finally {
+      dispatchEvent(new Event("records-changed"));
+    }
+    return `Deleted records in ${plural(ends.length, "partition")}.`;
+  }
+  return (
+    <Dialog title={`Delete records of ${name}?`} confirm="Delete records" isDestructive submit={submit} close={close}>
+      <p>This permanently deletes the oldest records. The topic and its configs remain.</p>
+      <div class="row">
+        <Select
+          label="Records"
+          options={{ end: "All", offset: "Below an offset", time: "Older than a time" }}
+          onChange={setFrom}
+        />
+        {from === "offset" && <Input label="First offset to keep" name="offset" type="number" min={0} required />}
+        {from === "time" && <Input label="Local time" name="time" type="datetime-local" step={1} required />}
+        <Input label="Partition" name="partition" type="number" min={0} placeholder="All" />
+      </div>
+      <NameCheck name={name} />
+    </Dialog>
+  );
+}

@@ -1,0 +1,83 @@
+// Transactional ids, and the transaction that each one has open.
+
+import { send } from "../api";
+import { Action } from "../components/forms";
+import { Badge, Facts, Heading, LinkTo, type PageProps, Time } from "../components/parts";
+import { List } from "../components/table";
+import { duration } from "../format";
+
+interface TransactionFacts {
+  state: string;
+  producer: string;
+  epoch: number;
+  started: number | null;
+}
+
+const State = ({ state }: { state: string }) => (
+  <Badge kind={state === "CompleteCommit" ? "good" : /Ongoing|Prepare/.test(state) ? "warn" : undefined}>{state}</Badge>
+);
+
+export function Transactions() {
+  return (
+    <>
+      <Heading title="Transactions" />
+      <List<TransactionFacts & { name: string }>
+        label="Transactional ids"
+        view="transactions"
+        pollMs={3000}
+        filter="Id contains"
+        empty="No producer uses transactions."
+        rowKey={(it) => it.name}
+        columns={[
+          { title: "Transactional id", kind: "wide", cell: (it) => <LinkTo section="transactions" name={it.name} /> },
+          { title: "State", cell: (it) => <State state={it.state} /> },
+          { title: "Producer id", kind: "number", cell: (it) => it.producer },
+          { title: "Epoch", kind: "number", cell: (it) => it.epoch },
+          { title: "Started", kind: "wide", cell: (it) => <Time ms={it.started} /> },
+        ]}
+      />
+    </>
+  );
+}
+
+export function Transaction({ name }: PageProps) {
+  const abort = () => send("DELETE", "transaction", { name }).then(() => `Aborted the transaction of ${name}.`);
+  return (
+    <List<{ topic: string; partition: number }, TransactionFacts & { timeout_ms: number; may_abort: boolean }>
+      label="Partitions"
+      view="transaction"
+      query={{ name }}
+      empty="No transaction is open."
+      rowKey={(it) => `${it.topic}/${it.partition}`}
+      above={(it) => (
+        <>
+          <Heading title={name} parent={["Transactions", "transactions"]}>
+            {it?.may_abort && (
+              <Action label="Abort transaction" title={`Abort the transaction of ${name}?`} kind="danger" submit={abort}>
+                <p>
+                  The ongoing transaction is aborted, as after a timeout. Consumers that read committed records never see its
+                  records.
+                </p>
+              </Action>
+            )}
+          </Heading>
+          {it && (
+            <Facts
+              facts={{
+                State: <State state={it.state} />,
+                "Producer id": it.producer,
+                Epoch: it.epoch,
+                Timeout: duration(it.timeout_ms),
+                Started: <Time ms={it.started} />,
+              }}
+            />
+          )}
+        </>
+      )}
+      columns={[
+        { title: "Topic", cell: (it) => <LinkTo section="topics" name={it.topic} /> },
+        { title: "Partition", kind: "number", cell: (it) => it.partition },
+      ]}
+    />
+  );
+}

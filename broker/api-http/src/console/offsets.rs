@@ -1,0 +1,158 @@
+//! Looks up offsets at the partitions' leaders, and previews and commits a consumer group's offset reset.
+
+use super::{
+    Action, Body, Done, ViewQuery, ViewResult, Viewer, done, groups, list_view, not_found, unavailable,
+};
+use crate::json::HttpError;
+use raftline_machines::consumer_groups::limits::REQUEST_PARTITIONS_MAX;
+use raftline_machines::consumer_groups::types::{
+    CommitOffset, GroupRequest, GroupResponse, OffsetCommit, TopicPartition,
+};
+use raftline_proto::access::{Operation, Resource};
+use raftline_proto::ids::NodeId;
+use raftline_proto::metadata::PartitionRecord;
+use raftline_services::audit::changes;
+use raftline_services::inquiry::{BrowseFrom, Inquiry};
+use serde::Deserialize;
+use serde_json::json;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct NewOffsets {
+    /// Triples of topic, partition and offset.
+    offsets: Vec<(String, i32, u64)>,
+}
+
+/// Lists, for each partition of a topic, the offset at the requested position and the high watermark. The row of a
+/// partition whose leader does not answer is null.
+pub(super) async fn list(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
+    let (topic, from) = (viewer.topic(Operation::Describe, &query.name)?, position(query)?);
+    let found =
+        resolve(viewer, topic.partitions.iter().map(|record| (record, from)).collect(), query).await?;
+    let rows = found.into_iter().map(|offsets| offsets.map(|it| [it.start, it.end]));
+    Ok(list_view(rows, json!({ "id": topic.id.to_string() })))
+}
+
+/// Computes the offsets that a reset would commit, for one topic or for all topics of the group.
+pub(super) async fn preview_reset(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
+    viewer.require(Operation::Describe, Resource::group(&query.name))?;
+    let progress = groups::committed(viewer, &query.name).await?;
+    let names: BTreeSet<&str> = match &*query.topic {
+        "" => progress.keys().map(|(topic, _)| &**topic).collect(),
+        topic => [topic].into(),
+    };
+    let topics = names.into_iter().map(|name| viewer.topic(Operation::Describe, name));
+    let topics = topics.collect::<Result<Vec<_>, _>>()?;
+    let (mut places, mut rows) = (Vec::new(), Vec::new());
+    for topic in &topics {
+        for (partition, record) in (0..).zip(&topic.partitions) {
+            if query.partition.is_some_and(|only| i32::try_from(only) != Ok(partition)) {
+                continue;
+            }
+            let current = progress.get(&(topic.name.clone(), partition)).and_then(|it| it.committed);
+            let from = match (query.shift, current) {
+                (Some(shift), Some(current)) => BrowseFrom::Offset(current.saturating_add_signed(shift)),
+                (Some(_), None) => continue,
+                (None, _) => position(query)?,
+            };
+            places.push((record, from));
+            rows.push((&topic.name, partition, current));
+        }
+    }
+    if rows.is_empty() {
+        return Err(not_found("nothing can be reset, because no partition or committed offset matches"));
+    }
+    let rows = rows.into_iter().zip(resolve(viewer, places, query).await?).map(|((topic, partition, current), offsets)| {
+        let Range { start, end } =
+            offsets.ok_or_else(|| unavailable(format!("the leader of {topic}/{partition} did not answer: try again")))?;
+        Ok(json!({ "topic": topic, "partition": partition, "current": current, "new": start, "end": end }))
+    });
+    Ok(list_view(rows.collect::<Result<Vec<_>, HttpError>>()?, json!({})))
+}
+
+/// Commits offsets for a group that has no members.
+pub(super) async fn commit(Action(viewer, query): Action, body: Body<NewOffsets>) -> Done {
+    viewer.require(Operation::Read, Resource::group(&query.name))?;
+    let (wanted, mut offsets) = (body?.0.offsets, Vec::new());
+    if !(1..=REQUEST_PARTITIONS_MAX).contains(&wanted.len()) {
+        let text =
+            format!("nothing was reset: one reset must cover 1 to {REQUEST_PARTITIONS_MAX} partitions");
+        return Err(HttpError::unprocessable(422, text));
+    }
+    let change = changes::one("reset-offsets", format!("group:{}", query.name), json!({ "offsets": wanted }));
+    for (topic, partition, offset) in wanted {
+        viewer.topic(Operation::Read, &topic)?;
+        offsets.push(CommitOffset {
+            topic_partition: TopicPartition { topic, partition },
+            offset: offset.try_into().map_err(|_| HttpError::malformed("an offset has at most 63 bits"))?,
+            leader_epoch: -1,
+            metadata: String::new(),
+        });
+    }
+    // Generation -1 marks a commit by a non-member.
+    let commit = OffsetCommit {
+        group: query.name,
+        member_id: String::new(),
+        instance_id: None,
+        generation: -1,
+        offsets,
+    };
+    let GroupResponse::Partitions(outcomes) =
+        groups::change(&viewer, GroupRequest::OffsetCommit(commit), change).await?
+    else {
+        return Err(unavailable("the group's coordinator sent an unexpected response"));
+    };
+    match outcomes.into_iter().find_map(|it| Some((it.topic_partition, it.error?))) {
+        Some((TopicPartition { topic, partition }, error)) => {
+            let text = format!("the offset of {topic}/{partition} was not reset: {}", error.message());
+            Err(HttpError::unprocessable(422, text))
+        }
+        None => Ok(done(())),
+    }
+}
+
+/// Groups the indexes of partitions by their leader, and omits those that have none.
+pub(super) fn by_leader<'a>(
+    viewer: &Viewer,
+    records: impl IntoIterator<Item = &'a PartitionRecord>,
+) -> BTreeMap<NodeId, Vec<usize>> {
+    let (outlook, mut led) = (viewer.broker.liveness.snapshot(), BTreeMap::<_, Vec<_>>::new());
+    for (nth, record) in records.into_iter().enumerate() {
+        if let (Some(leader), _) = viewer.broker.liveness.leader_and_in_sync(&outlook, record) {
+            led.entry(leader).or_default().push(nth);
+        }
+    }
+    led
+}
+
+async fn resolve(
+    viewer: &Viewer,
+    places: Vec<(&PartitionRecord, BrowseFrom)>,
+    query: &ViewQuery,
+) -> Result<Vec<Option<Range<u64>>>, HttpError> {
+    let only_committed = super::records::only_committed(query)?;
+    let (mut found, led) = (vec![None; places.len()], by_leader(viewer, places.iter().map(|it| it.0)));
+    for (leader, indexes) in led {
+        let places = indexes.iter().map(|nth| (places[*nth].0.group.0, places[*nth].1)).collect();
+        let inquiry = Inquiry::Offsets { places, only_committed };
+        if let Ok((answers, _)) = viewer.broker.inspection.inquire::<Vec<_>>(leader, inquiry).await {
+            indexes.into_iter().zip(answers).for_each(|(nth, offsets)| found[nth] = offsets);
+        }
+    }
+    Ok(found)
+}
+
+fn position(query: &ViewQuery) -> Result<BrowseFrom, HttpError> {
+    match (&*query.from, query.number) {
+        ("" | "start", _) => Ok(BrowseFrom::Offset(0)),
+        ("end", _) => Ok(BrowseFrom::Last(0)),
+        ("offset", Some(offset)) => Ok(BrowseFrom::Offset(offset)),
+        ("time", Some(time)) => Ok(BrowseFrom::Time(time.try_into().unwrap_or(i64::MAX))),
+        _ => Err(HttpError::malformed(
+            "the parameter `from` must be start, end, offset or time. The values offset and time also need the \
+             parameter `number`",
+        )),
+    }
+}

@@ -1,0 +1,235 @@
+//! Read-only views of tables: their keys, and an etcd table's leases and locks. Keys and values are sent in base64.
+
+use super::records::encoded;
+use super::{ViewQuery, ViewResult, Viewer, list_view, not_found, unavailable};
+use crate::json::HttpError;
+use crate::limits::{INQUIRY_WAIT, LOCK_KEYS_MAX, ROWS_MAX, TABLE_VALUE_BYTES_MAX};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use raftline_machines::redis::commands;
+use raftline_machines::tables::{Operation as TableOperation, Outcome};
+use raftline_proto::access::{Operation, QuotaKind};
+use raftline_proto::etcdserverpb::{LeaseLeasesRequest, LeaseTimeToLiveRequest, RangeRequest, RangeResponse};
+use raftline_proto::resp::reply::{RedisReply, decode_replies};
+use raftline_proto::resp::request::encode_command;
+use raftline_proto::table::UsageRequest;
+use raftline_services::tables::pipeline::Pipeline;
+use raftline_shard::image::TopicImage;
+use raftline_shard::topic_configs::tables::{TableKind, quota_bytes};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+/// Lists the visible tables. The sizes are null if a table does not answer in time.
+pub(super) async fn list(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
+    let (Viewer { broker, context, .. }, image) = (viewer, viewer.broker.view.image());
+    let mut all: Vec<_> =
+        image.topics.iter().filter_map(|it| Some((it, TableKind::of(&it.configs)?))).collect();
+    all.retain(|(it, _)| {
+        it.name.contains(&query.filter) && broker.admission.may_see_topic(context, &it.name)
+    });
+    all.sort_unstable_by_key(|(it, _)| &it.name);
+    let ((total, shown), mut rows) = (query.window(all), Vec::new());
+    for (topic, kind) in shown {
+        let usage = usage(viewer, topic, kind).await;
+        rows.push(json!({
+            "name": topic.name, "api": if kind.is_redis() { "Redis" } else { "etcd" }, "regions": topic.partitions.len(),
+            "keys": usage.map(|it| it.0), "bytes": usage.map(|it| it.1),
+            "quota_bytes": quota_bytes(&topic.configs).saturating_mul(topic.partitions.len() as u64),
+        }));
+    }
+    Ok(list_view(rows, json!({ "total": total })))
+}
+
+/// Returns one page of the keys that start with `filter`, and the cursor of the next page if there is one.
+pub(super) async fn keys(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
+    let topic = viewer.topic(Operation::Read, &query.name)?;
+    let page = match TableKind::of(&topic.configs) {
+        Some(kind) if kind.is_redis() => Box::pin(redis_keys(viewer, query)).await?,
+        _ => etcd_keys(viewer, query).await?,
+    };
+    Ok(charged(viewer, page).await)
+}
+
+pub(super) async fn leases(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
+    viewer.topic(Operation::Read, &query.name)?;
+    let Outcome::Leases(all) = ask(viewer, query, TableOperation::Leases(LeaseLeasesRequest {})).await?
+    else {
+        return Err(unexpected());
+    };
+    let ((total, shown), mut rows) = (query.window(all.leases), Vec::new());
+    for lease in shown {
+        let request = TableOperation::TimeToLive(LeaseTimeToLiveRequest { id: lease.id, keys: true });
+        let Outcome::TimeToLive(it) = ask(viewer, query, request).await? else { return Err(unexpected()) };
+        rows.push(json!({
+            "id": format!("{:x}", lease.id), "ttl": it.ttl.max(0), "granted": it.granted_ttl, "keys": it.keys.len(),
+            "first_key": it.keys.first().map(|key| shortened(key)),
+        }));
+    }
+    Ok(charged(viewer, list_view(rows, json!({ "total": total }))).await)
+}
+
+/// Lists locks and elections. Each contender has the key `NAME/LEASE`, and the oldest key is the holder's.
+pub(super) async fn locks(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
+    viewer.topic(Operation::Read, &query.name)?;
+    let request = RangeRequest { limit: LOCK_KEYS_MAX, keys_only: true, ..with_prefix(&query.filter) };
+    let (found, mut locks) = (range(viewer, query, request).await?, BTreeMap::<_, Vec<_>>::new());
+    for it in found.kvs.iter().filter(|it| it.lease != 0) {
+        if let Some(name) = it.key.strip_suffix(format!("/{:x}", it.lease).as_bytes()) {
+            locks.entry(name).or_default().push((it.create_revision, it.lease));
+        }
+    }
+    let (total, shown) = query.window(locks);
+    let rows = shown.into_iter().filter_map(|(name, contenders)| {
+        let (revision, lease) = contenders.iter().min()?;
+        Some(json!({ "name": shortened(name), "lease": format!("{lease:x}"), "revision": revision, "waiting": contenders.len() - 1 }))
+    });
+    Ok(charged(viewer, list_view(rows, json!({ "total": total, "is_whole": !found.more }))).await)
+}
+
+/// Returns a table's number of keys and its size in bytes.
+async fn usage(Viewer { broker, .. }: &Viewer, topic: &TopicImage, kind: TableKind) -> Option<(u64, u64)> {
+    let (mut keys, mut bytes) = (0, 0);
+    for partition in &topic.partitions {
+        let deadline = broker.clock.after(INQUIRY_WAIT);
+        let part = if kind.is_redis() {
+            Box::pin(broker.tables.region_usage(partition, deadline)).await.map(|it| (it.keys, it.bytes))?
+        } else {
+            let request = TableOperation::Usage(UsageRequest { linearizable: false });
+            let answer = Box::pin(broker.tables.ask(partition.group, request, Some(deadline))).await;
+            let Ok(Outcome::Usage(it)) = answer else { return None };
+            (it.keys, it.bytes)
+        };
+        (keys, bytes) = (keys + part.0, bytes + part.1);
+    }
+    Some((keys, bytes))
+}
+
+async fn etcd_keys(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
+    let mut request = RangeRequest { limit: 50, ..with_prefix(&query.filter) };
+    if !query.cursor.is_empty() {
+        let from = STANDARD.decode(&query.cursor);
+        request.key = from
+            .map_err(|_| HttpError::malformed("`cursor` must be a value from an earlier response"))?
+            .into();
+    }
+    let found = range(viewer, query, request).await?;
+    let cursor =
+        found.kvs.last().filter(|_| found.more).map(|last| STANDARD.encode([&last.key[..], b"\0"].concat()));
+    let rows = found.kvs.iter().map(|it| json!({
+        "key": shortened(&it.key), "value": shortened(&it.value), "size": it.value.len(), "revision": it.mod_revision,
+        "lease": (it.lease != 0).then(|| format!("{:x}", it.lease)),
+    }));
+    Ok(list_view(rows, json!({ "api": "etcd", "cursor": cursor })))
+}
+
+async fn redis_keys(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
+    let escaped = query
+        .filter
+        .bytes()
+        .flat_map(|byte| [b'\\', byte].into_iter().skip(usize::from(!b"*?[]\\".contains(&byte))));
+    let pattern: Vec<u8> = escaped.chain([b'*']).collect();
+    let (cursor, count) = (if query.cursor.is_empty() { "0" } else { &query.cursor }, ROWS_MAX.to_string());
+    let scan: Vec<&[u8]> = vec![b"SCAN", cursor.as_bytes(), b"MATCH", &pattern, b"COUNT", count.as_bytes()];
+    let page = match run(viewer, query, &[scan]).await?.pop() {
+        Some(RedisReply::Array(page)) => page,
+        Some(RedisReply::Error(why)) => return Err(unavailable(why)),
+        _ => return Err(unexpected()),
+    };
+    let [RedisReply::Bytes(cursor), RedisReply::Array(keys)] = &page[..] else { return Err(unexpected()) };
+    let keys: Vec<&[u8]> = keys
+        .iter()
+        .filter_map(|it| if let RedisReply::Bytes(key) = it { Some(&key[..]) } else { None })
+        .collect();
+    let (last, mut reads) = ((TABLE_VALUE_BYTES_MAX - 1).to_string(), Vec::<Vec<&[u8]>>::new());
+    for &key in &keys {
+        reads.extend([
+            vec![&b"TYPE"[..], key],
+            vec![b"PTTL", key],
+            vec![b"STRLEN", key],
+            vec![b"GETRANGE", key, b"0", last.as_bytes()],
+        ]);
+    }
+    // The string commands fail for other types, whose value and size are then null.
+    let field = |reply: &RedisReply| match reply {
+        RedisReply::Status(text) => json!(text),
+        RedisReply::Integer(number @ 0..) => json!(number),
+        RedisReply::Bytes(bytes) => json!(shortened(bytes)),
+        _ => Value::Null,
+    };
+    let replies = run(viewer, query, &reads).await?;
+    let rows = keys.iter().zip(replies.chunks_exact(4)).map(|(key, it)| json!({
+        "key": shortened(key), "type": field(&it[0]), "ttl_ms": field(&it[1]), "size": field(&it[2]), "value": field(&it[3]),
+    }));
+    Ok(list_view(
+        rows,
+        json!({ "api": "Redis", "cursor": (cursor != b"0").then(|| String::from_utf8_lossy(cursor)) }),
+    ))
+}
+
+/// Runs Redis commands, and returns one reply for each.
+async fn run(viewer: &Viewer, query: &ViewQuery, reads: &[Vec<&[u8]>]) -> Result<Vec<RedisReply>, HttpError> {
+    let (tables, mut pipeline, mut replies) = (&viewer.broker.tables, Pipeline::default(), Vec::new());
+    let mut table =
+        tables.redis_table(&query.name, None).map_err(|_| not_found("the table no longer exists"))?;
+    for arguments in reads {
+        let route = commands::find(arguments[0]).and_then(|command| table.route(command, arguments));
+        pipeline.push(route.ok_or_else(unexpected)?, &[&encode_command(arguments)]);
+    }
+    while !pipeline.is_empty() {
+        match pipeline.pop_reply() {
+            Some(reply) => replies.extend(decode_replies(&reply).ok_or_else(unexpected)?),
+            None => tables.advance(&mut table, &mut pipeline, &|_| true).await,
+        }
+    }
+    Ok(replies)
+}
+
+fn with_prefix(prefix: &str) -> RangeRequest {
+    let (mut key, mut end) = (prefix.as_bytes().to_vec(), prefix.as_bytes().to_vec());
+    match end.last_mut() {
+        // UTF-8 has no byte 0xff, so this cannot overflow.
+        Some(last) => *last += 1,
+        None => (key, end) = (vec![0], vec![0]),
+    }
+    RangeRequest { key: key.into(), range_end: end.into(), ..RangeRequest::default() }
+}
+
+async fn range(
+    viewer: &Viewer,
+    query: &ViewQuery,
+    request: RangeRequest,
+) -> Result<RangeResponse, HttpError> {
+    let Outcome::Range(found) = ask(viewer, query, TableOperation::Range(request)).await? else {
+        return Err(unexpected());
+    };
+    Ok(found)
+}
+
+async fn ask(
+    Viewer { broker, .. }: &Viewer,
+    query: &ViewQuery,
+    request: TableOperation,
+) -> Result<Outcome, HttpError> {
+    let group = broker
+        .tables
+        .find(&query.name)
+        .map_err(|_| not_found(format!("{} is not an etcd table", query.name)))?;
+    let answer = Box::pin(broker.tables.ask(group, request, None)).await;
+    answer.map_err(|error| {
+        unavailable(format!("the table could not be read ({}): try again", error.as_str_name()))
+    })
+}
+
+/// Counts a response against the viewer's fetch quota, as the tables' own APIs do.
+async fn charged(Viewer { broker, context, .. }: &Viewer, response: String) -> String {
+    broker.admission.throttle(broker.admission.charge(context, QuotaKind::Fetch, response.len())).await;
+    response
+}
+
+fn shortened(bytes: &[u8]) -> Option<String> {
+    encoded(Some(bytes), TABLE_VALUE_BYTES_MAX)
+}
+
+fn unexpected() -> HttpError {
+    unavailable("the table sent an unexpected response")
+}

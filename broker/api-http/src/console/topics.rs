@@ -1,0 +1,150 @@
+//! The console's topic list, and the creation, growth and deletion of topics.
+
+use super::{Action, Body, Done, ViewQuery, ViewResult, Viewer, done, list_view};
+use crate::json::{HttpError, JsonBody};
+use crate::limits::USAGE_AGE_MAX;
+use raftline_proto::access::{Operation, Resource};
+use raftline_proto::time::Monotonic;
+use raftline_services::inquiry::{Inquiry, json_text};
+use raftline_services::inspection::usage::TopicUsage;
+use raftline_services::partitions::Writable;
+use raftline_shard::image::TopicImage;
+use raftline_shard::topic_configs::tables::is_table;
+use raftline_shard::topic_configs::{ConfigKey, effective};
+use raftline_shard::types::ControllerCommand;
+use serde::Deserialize;
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The usage of all topics by name, and when it was measured.
+pub(super) type UsageCache = tokio::sync::Mutex<Option<(Monotonic, Arc<BTreeMap<String, TopicUsage>>)>>;
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct NewTopic {
+    /// 0 selects the broker's default.
+    partitions: u32,
+    /// 0 selects the broker's default.
+    replication: u32,
+    configs: BTreeMap<String, String>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct PartitionTotal {
+    total: u32,
+}
+
+/// Lists the visible topics. As in Kafka, sizes and rates need permission to describe the cluster. The sort uses only
+/// values that the viewer may see, so that the order reveals nothing.
+pub(super) async fn list(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
+    let Viewer { broker, context, .. } = viewer;
+    let (usage, image) = (usage(viewer).await, broker.view.image());
+    let sees_sizes = viewer.may(Operation::Describe, Resource::CLUSTER);
+    let records = |topic: &TopicImage| usage.get(&topic.name).map(|it| it.records);
+    let measured = |topic: &TopicImage| usage.get(&topic.name).filter(|_| sees_sizes);
+    let mut all: Vec<_> = image
+        .topics
+        .iter()
+        .filter(|it| it.name.contains(&query.filter) && broker.admission.may_see_topic(context, &it.name))
+        .collect();
+    all.sort_unstable_by_key(|topic| &topic.name);
+    match query.sort.trim_start_matches('-') {
+        "" | "name" => {}
+        "partitions" => all.sort_by_key(|topic| topic.partitions.len()),
+        "replication" => all.sort_by_key(|topic| topic.replication()),
+        "records" => all.sort_by_cached_key(|topic| records(topic)),
+        "size" => all.sort_by_cached_key(|topic| measured(topic).map(|it| it.bytes)),
+        // Non-negative floats sort like their bits.
+        "rate" => all.sort_by_cached_key(|topic| measured(topic).map(|it| it.rate.to_bits())),
+        "cleanup" => all.sort_by_cached_key(|topic| config(viewer, topic, "cleanup.policy")),
+        _ => {
+            return Err(HttpError::malformed(
+                "the parameter `sort` must be name, partitions, replication, records, size, rate or cleanup, with an \
+                 optional leading minus sign",
+            ));
+        }
+    }
+    if query.sort.starts_with('-') {
+        all.reverse();
+    }
+    all.sort_by_key(|topic| topic.name.starts_with("__"));
+    let ((total, shown), mut rows, mut seen) = (query.window(all), Vec::new(), 0);
+    for topic in shown {
+        let counts = broker.inspection.count_partitions(&[topic], &mut seen).await;
+        rows.push(json!({
+            "name": topic.name, "partitions": topic.partitions.len(), "replication": topic.replication(),
+            "leaderless": counts.leaderless, "under_replicated": counts.under_replicated,
+            "records": records(topic), "size": measured(topic).map(|it| it.bytes), "rate": measured(topic).map(|it| it.rate),
+            "cleanup": config(viewer, topic, "cleanup.policy"),
+        }));
+    }
+    Ok(list_view(rows, json!({ "total": total })))
+}
+
+/// Summarises one topic, with the actions that the viewer may take on it.
+pub(super) async fn describe(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
+    let (topic, usage) = (viewer.topic(Operation::Describe, &query.name)?, usage(viewer).await);
+    let usage = usage.get(&topic.name);
+    let measured = usage.filter(|_| viewer.may(Operation::Describe, Resource::CLUSTER));
+    let may = |operation| viewer.may(operation, Resource::topic(&topic.name));
+    let is_writable = Writable::of(&topic).is_ok();
+    let may_delete = may(Operation::Delete) || viewer.may(Operation::Delete, Resource::CLUSTER);
+    Ok(json_text(&json!({
+        "id": topic.id.to_string(), "partitions": topic.partitions.len(), "replication": topic.replication(),
+        "records": usage.map(|it| it.records), "size": measured.map(|it| it.bytes), "rate": measured.map(|it| it.rate),
+        "cleanup": config(viewer, &topic, "cleanup.policy"), "retention_ms": config(viewer, &topic, "retention.ms"),
+        "may_read": may(Operation::Read), "may_write": is_writable && may(Operation::Write), "may_add_partitions": is_writable && may(Operation::Alter),
+        "may_delete_records": is_writable && may(Operation::Delete),
+        "may_delete": may_delete && (is_writable || is_table(&topic.configs)),
+    })))
+}
+
+pub(super) async fn create(Action(viewer, query): Action, body: Body<NewTopic>) -> Done {
+    let Viewer { broker, context, .. } = &viewer;
+    broker.admission.require_create(context, &query.name)?;
+    let JsonBody(NewTopic { partitions, replication, configs }) = body?;
+    let command =
+        broker.cluster.create_topic_command(query.name, (partitions, replication), configs, Vec::new());
+    viewer.execute(command).await.map(done)
+}
+
+pub(super) async fn add_partitions(Action(viewer, query): Action, body: Body<PartitionTotal>) -> Done {
+    viewer.topic(Operation::Alter, &query.name)?;
+    let (name, total) = (query.name, body?.0.total);
+    viewer.execute(ControllerCommand::AddPartitions { name, total, assignment: Vec::new() }).await.map(done)
+}
+
+/// Deletes a topic. With the parameter `id`, a topic that was recreated since the page loaded is not deleted.
+pub(super) async fn delete(Action(viewer, query): Action) -> Done {
+    viewer.broker.admission.require_delete(&viewer.context, &query.name)?;
+    let id = query.topic_id()?;
+    viewer.execute(ControllerCommand::DeleteTopic { name: query.name, id }).await.map(done)
+}
+
+fn config(viewer: &Viewer, topic: &TopicImage, name: &str) -> Option<String> {
+    let key = ConfigKey::find(name)
+        .filter(|_| viewer.may(Operation::DescribeConfigs, Resource::topic(&topic.name)))?;
+    Some(effective(key, &topic.configs, topic.replication()))
+}
+
+/// Sums the usage that all brokers report. All viewers share the result, because measuring visits every partition.
+async fn usage(Viewer { broker, console, .. }: &Viewer) -> Arc<BTreeMap<String, TopicUsage>> {
+    let mut cache = console.usage.lock().await;
+    if let Some((_, known)) =
+        cache.as_ref().filter(|(at, _)| broker.clock.monotonic().since(*at) < USAGE_AGE_MAX)
+    {
+        return Arc::clone(known);
+    }
+    let nodes: Vec<_> = broker.view.image().brokers.keys().copied().collect();
+    let answers = broker.inspection.inquire_all::<BTreeMap<String, TopicUsage>>(nodes, &Inquiry::Usage).await;
+    let mut totals = BTreeMap::<String, TopicUsage>::new();
+    for (name, part) in answers.into_values().flatten().flatten() {
+        let total = totals.entry(name).or_default();
+        total.bytes += part.bytes;
+        total.records += part.records;
+        total.rate += part.rate;
+    }
+    Arc::clone(&cache.insert((broker.clock.monotonic(), Arc::new(totals))).1)
+}
