@@ -188,5 +188,9 @@ mirrored! {
         InvalidTransactionState,
         /// The producer id does not belong to the transactional id, which may have expired.
         UnknownProducerId,
+        /// The partition's next offset is not the one that a conditional append expected.
+        UnexpectedOffset,
+        /// The queue consumer does not hold the record's lock.
+        RecordNotLocked,
     }
 }

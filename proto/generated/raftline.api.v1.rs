@@ -16,6 +16,9 @@ pub struct Error {
     /// With OFFSET_OUT_OF_RANGE: the high watermark.
     #[prost(uint64, optional, tag = "5")]
     pub high_watermark: ::core::option::Option<u64>,
+    /// With UNEXPECTED_OFFSET: the offset that the leader would give the next record. It counts uncommitted records.
+    #[prost(uint64, optional, tag = "6")]
+    pub next_offset: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ProduceRequest {
@@ -75,6 +78,22 @@ pub struct Produced {
     /// How long a quota delayed the batch, rounded up.
     #[prost(uint32, tag = "5")]
     pub throttle_ms: u32,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ProduceAtRequest {
+    /// The batch and its partition. It must not be transactional.
+    #[prost(message, optional, tag = "1")]
+    pub produce: ::core::option::Option<ProduceRequest>,
+    /// The offset that the batch's first record must get.
+    #[prost(uint64, tag = "2")]
+    pub expected_offset: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ProduceAtReply {
+    #[prost(message, optional, tag = "1")]
+    pub error: ::core::option::Option<Error>,
+    #[prost(message, optional, tag = "2")]
+    pub produced: ::core::option::Option<Produced>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TraceProduceReply {
@@ -1795,6 +1814,10 @@ pub enum ErrorCode {
     InvalidTransactionState = 46,
     /// The producer id does not belong to the transactional id, which may have expired. Call InitTransactions.
     UnknownProducerId = 47,
+    /// The partition's next offset is not the expected one, so the batch was not appended.
+    UnexpectedOffset = 48,
+    /// The consumer does not hold the record's lock, which has expired or has ended with a leader change.
+    RecordNotLocked = 49,
 }
 impl ErrorCode {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -1840,6 +1863,8 @@ impl ErrorCode {
             Self::TransactionNotFound => "TRANSACTION_NOT_FOUND",
             Self::InvalidTransactionState => "INVALID_TRANSACTION_STATE",
             Self::UnknownProducerId => "UNKNOWN_PRODUCER_ID",
+            Self::UnexpectedOffset => "UNEXPECTED_OFFSET",
+            Self::RecordNotLocked => "RECORD_NOT_LOCKED",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1882,6 +1907,8 @@ impl ErrorCode {
             "TRANSACTION_NOT_FOUND" => Some(Self::TransactionNotFound),
             "INVALID_TRANSACTION_STATE" => Some(Self::InvalidTransactionState),
             "UNKNOWN_PRODUCER_ID" => Some(Self::UnknownProducerId),
+            "UNEXPECTED_OFFSET" => Some(Self::UnexpectedOffset),
+            "RECORD_NOT_LOCKED" => Some(Self::RecordNotLocked),
             _ => None,
         }
     }
@@ -2299,6 +2326,31 @@ pub mod broker_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("raftline.api.v1.Broker", "TraceProduce"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Appends one batch like Produce, but only if its first record gets the expected offset. Error: UNEXPECTED_OFFSET.
+        /// Repeating the request never stores the batch twice. An idempotent producer's retry succeeds as a duplicate if an
+        /// earlier attempt was stored. Without a producer id, UNEXPECTED_OFFSET after an unknown outcome may be due to that
+        /// earlier attempt.
+        pub async fn produce_at(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ProduceAtRequest>,
+        ) -> std::result::Result<tonic::Response<super::ProduceAtReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/raftline.api.v1.Broker/ProduceAt",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("raftline.api.v1.Broker", "ProduceAt"));
             self.inner.unary(req, path, codec).await
         }
         /// Reads record batches once. Responds when min_bytes are available, or after max_wait_ms.
@@ -3736,6 +3788,14 @@ pub mod broker_server {
             tonic::Response<super::TraceProduceReply>,
             tonic::Status,
         >;
+        /// Appends one batch like Produce, but only if its first record gets the expected offset. Error: UNEXPECTED_OFFSET.
+        /// Repeating the request never stores the batch twice. An idempotent producer's retry succeeds as a duplicate if an
+        /// earlier attempt was stored. Without a producer id, UNEXPECTED_OFFSET after an unknown outcome may be due to that
+        /// earlier attempt.
+        async fn produce_at(
+            &self,
+            request: tonic::Request<super::ProduceAtRequest>,
+        ) -> std::result::Result<tonic::Response<super::ProduceAtReply>, tonic::Status>;
         /// Reads record batches once. Responds when min_bytes are available, or after max_wait_ms.
         async fn fetch(
             &self,
@@ -4279,6 +4339,49 @@ pub mod broker_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = TraceProduceSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/raftline.api.v1.Broker/ProduceAt" => {
+                    #[allow(non_camel_case_types)]
+                    struct ProduceAtSvc<T: Broker>(pub Arc<T>);
+                    impl<T: Broker> tonic::server::UnaryService<super::ProduceAtRequest>
+                    for ProduceAtSvc<T> {
+                        type Response = super::ProduceAtReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ProduceAtRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Broker>::produce_at(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ProduceAtSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

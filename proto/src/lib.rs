@@ -54,6 +54,19 @@ pub mod api {
     pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!("../generated/raftline.api.v1.binpb");
 }
 
+/// The client API for queues, generated from `proto/queues.proto`.
+#[cfg(feature = "grpc")]
+#[allow(clippy::pedantic, clippy::all)]
+pub mod queues {
+    include!("../generated/raftline.queues.v1.rs");
+
+    /// The Protobuf descriptors of this API, for gRPC reflection. They refer to those of [`crate::api`].
+    pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!("../generated/raftline.queues.v1.binpb");
+
+    /// The most offsets in one [`Acknowledge`] request.
+    pub const ACKNOWLEDGED_OFFSETS_MAX: usize = 10_000;
+}
+
 /// The peer transport, generated from `proto/peer.proto`.
 #[cfg(feature = "grpc")]
 #[allow(clippy::pedantic, clippy::all)]

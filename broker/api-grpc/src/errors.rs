@@ -60,6 +60,7 @@ refusable!(RegisterSchemaReply CheckSchemaReply GetSchemaReply ListSubjectsReply
 refusable!(ListUsersReply ListAclsReply TestAclReply ListQuotasReply DeleteRecordsReply HoldHeartbeatReply);
 refusable!(TransactionReply ListTransactionsReply DescribeTransactionReply DescribeProducersReply LogLevelReply);
 refusable!(ListOffsetReply InitProducerReply CreateTopicReply DescribeTopicReply FinalizeUpgradeReply ListConsumerGroupsReply TraceProduceReply);
+refusable!(ProduceAtReply);
 
 /// Converts an ACL denial to the value for a reply's `error` field.
 pub(crate) fn not_authorized(Denial(why): Denial) -> Error {
@@ -232,6 +233,16 @@ pub(crate) fn produce(place: PartitionName<'_>, found: &ProduceError) -> Error {
                  {found}, but {place} has already seen epoch {current}"
             ),
         ),
+        ProduceError::UnexpectedOffset { expected, next } => Error {
+            next_offset: Some(next.0),
+            ..error(
+                ErrorCode::UnexpectedOffset,
+                format!(
+                    "the batch was not appended, because the next offset of {place} is {next}, not {expected}: \
+                     read the newer records, then try again"
+                ),
+            )
+        },
         ProduceError::Stopping => stopping(),
     }
 }

@@ -4,7 +4,7 @@
 //! In reading order: this file (shared helpers), `middleware` (the checks before every request), `login`,
 //! `permissions`, `errors`, `produce`, `fetch` with `fetch_body`, `metadata`, `admin` (controller commands), `groups`
 //! (consumer groups), `transactions` with `transaction_admin`, `schemas`, `access`, `status`, `health`, `etcd` (etcd's
-//! API, for tables) and `redis` (Redis tables). `service` maps each gRPC method to its handler.
+//! API, for tables) and `redis` (Redis tables). `queues` serves `queues.proto`. `service` maps each gRPC method to its handler.
 
 mod access;
 mod admin;
@@ -27,6 +27,7 @@ pub mod middleware;
 pub mod peer_frames;
 mod permissions;
 mod produce;
+pub mod queues;
 pub mod redis;
 mod schemas;
 mod service;

@@ -27,6 +27,15 @@ pub const REPLY_SLICE_BYTES_MIN: usize = 60 << 10;
 /// A disconnected client's fetch therefore keeps waiting for at most this long.
 pub const SUBSCRIBE_WAIT: Duration = Duration::from_secs(10);
 
+/// The most replies that wait for the client on a queue consumer's stream.
+pub(crate) const QUEUE_REPLIES_QUEUED: usize = 2;
+
+/// The most acknowledge requests of one stream that wait for their commit. At this limit, the broker stops reading.
+pub(crate) const QUEUE_ACKNOWLEDGEMENTS_WAITING_MAX: usize = 16;
+
+/// The most partitions in one fetch of a queue consumer.
+pub(crate) const QUEUE_FETCH_PARTITIONS_MAX: usize = 20_000;
+
 /// The maximum topics named in one metadata request.
 pub const METADATA_TOPICS_MAX: usize = 1000;
 

@@ -4,7 +4,7 @@
 use super::errors;
 use super::fetch_body::with_own_body;
 use super::message_reader::{MessageReader, ReaderExtension, ReceivedMessage};
-use super::{etcd, redis};
+use super::{etcd, queues, redis};
 use crate::limits::AUTHORIZED_REQUEST_BYTES_MAX;
 use http_body_util::Full;
 use raftline_config::security::AclMode;
@@ -54,6 +54,11 @@ impl<S> GatedService<S> {
     /// Wraps the service for Redis tables.
     pub(crate) fn for_redis(service: S, broker: Arc<Broker>) -> Self {
         Self { methods: &redis::METHODS, ..Self::for_clients(service, broker) }
+    }
+
+    /// Wraps the service for queues.
+    pub(crate) fn for_queues(service: S, broker: Arc<Broker>) -> Self {
+        Self { methods: &queues::METHODS, ..Self::for_clients(service, broker) }
     }
 
     /// Wraps a service that other brokers call.
@@ -182,7 +187,7 @@ async fn budget_body(
         REQUEST_BYTES_MAX
     } else if context.api == redis::EXECUTE {
         redis::REQUEST_BYTES_MAX
-    } else if needs_decoding_to_authorize && !is_stream {
+    } else if context.api == queues::CONSUME || needs_decoding_to_authorize && !is_stream {
         AUTHORIZED_REQUEST_BYTES_MAX
     } else {
         MESSAGE_BYTES_MAX
@@ -267,11 +272,13 @@ fn parse_timeout(value: &str) -> Option<Duration> {
 /// The names of the streaming gRPC methods. Quotas and topic permissions are not checked when such a stream opens, but
 /// later, for each produce request or subscription reply. If a program embeds the broker and has installed a hook that
 /// can deny requests, that hook does run when the stream opens.
-const STREAMS: [&str; 8] = [
+const STREAMS: [&str; 10] = [
     "Authenticate",
     "Produce",
     "TraceProduce",
+    "ProduceAt",
     "Subscribe",
+    queues::CONSUME,
     "Watch",
     "EtcdWatch",
     "EtcdLeaseKeepAlive",
@@ -279,7 +286,7 @@ const STREAMS: [&str; 8] = [
 ];
 
 /// The gRPC methods whose handlers receive a stream of requests through a `MessageReader`.
-const REQUEST_STREAMS: [&str; 3] = ["Produce", "EtcdWatch", "EtcdLeaseKeepAlive"];
+const REQUEST_STREAMS: [&str; 4] = ["Produce", queues::CONSUME, "EtcdWatch", "EtcdLeaseKeepAlive"];
 
 /// The gRPC methods whose messages may be no larger than a login message. They are too small to count against the
 /// broker's memory limit for incoming messages.
@@ -288,9 +295,10 @@ const SMALL_MESSAGES: [&str; 5] =
 
 /// The methods of `api.proto` and of gRPC's health and reflection services, each with its kind of work and required
 /// permission.
-const METHODS: [(&str, Work, RequiredPermission); 64] = [
+const METHODS: [(&str, Work, RequiredPermission); 65] = [
     ("Produce", Work::Produce, ByName),
     ("TraceProduce", Work::Produce, ByName),
+    ("ProduceAt", Work::Produce, ByName),
     ("Fetch", Work::Fetch, ByName),
     ("Subscribe", Work::Fetch, ByName),
     ("ListOffset", Work::Describe, ByName),

@@ -2,17 +2,18 @@
 //! Kafka request. Permissions on the cluster are in the method table in `middleware`.
 //!
 //! If one permission is missing, the whole request is denied. There are three exceptions: Metadata checks each topic
-//! separately, Produce each request of its stream, and Subscribe each reply.
+//! separately, Produce and ConsumeQueue each request of their streams, and Subscribe each reply.
 
 use super::Broker;
 use raftline_proto::access::Operation::{
     Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write,
 };
 use raftline_proto::access::Resource;
-use raftline_proto::api as pb;
+use raftline_proto::{api as pb, queues};
 use raftline_services::admission::permissions::Denial;
 use raftline_services::admission::subjects::subject_resource;
 use raftline_services::request::RequestContext;
+use raftline_shard::controller::group_configs::DEAD_LETTER_TOPIC;
 
 pub(crate) trait RequiresPermissions {
     fn check_permissions(&self, broker: &Broker, context: &RequestContext) -> Result<(), Denial>;
@@ -21,8 +22,8 @@ pub(crate) trait RequiresPermissions {
 /// Implements `RequiresPermissions` from a table with one row per request type. A row lists ACL operations, each
 /// followed by the resources on which the client needs that operation.
 macro_rules! needs {
-    ($($type:ident($request:ident): $($operation:ident $resources:expr),+;)+) => {
-        $(impl RequiresPermissions for pb::$type {
+    ($package:ident => $($type:ident($request:ident): $($operation:ident $resources:expr),+;)+) => {
+        $(impl RequiresPermissions for $package::$type {
             fn check_permissions(&self, broker: &Broker, context: &RequestContext) -> Result<(), Denial> {
                 let $request = self;
                 $($resources.into_iter().try_for_each(|resource| broker.admission.require(context, $operation, resource))?;)+
@@ -33,6 +34,7 @@ macro_rules! needs {
 }
 
 needs! {
+    pb =>
     FetchRequest(it): Read [Resource::topic(&it.topic)];
     ListOffsetRequest(it): Describe [Resource::topic(&it.topic)];
     DeleteRecordsRequest(it): Delete [Resource::topic(&it.topic)];
@@ -64,6 +66,23 @@ needs! {
     DeleteSchemaRequest(it): Delete [subject_resource(&it.subject)];
     DescribeSubjectRequest(it): DescribeConfigs [subject_resource(&it.subject)];
     AlterSubjectRequest(it): AlterConfigs [subject_resource(&it.subject)];
+}
+
+needs! {
+    queues =>
+    ShareGroupHeartbeatRequest(it):
+        Read [Resource::group(&it.group)], Describe it.topics.iter().map(|name| Resource::topic(name));
+    DescribeShareGroupRequest(it): Describe [Resource::group(&it.group)];
+    ResetShareGroupRequest(it):
+        Read [Resource::group(&it.group)], Read it.offsets.iter().map(|start| Resource::topic(&start.topic));
+    DeleteShareGroupOffsetsRequest(it):
+        Delete [Resource::group(&it.group)], Read it.topics.iter().map(|name| Resource::topic(name));
+    DeleteShareGroupRequest(it): Delete [Resource::group(&it.group)];
+    DescribeGroupConfigsRequest(it): DescribeConfigs [Resource::group(&it.group)];
+    // The broker writes dead letters on behalf of the client that chose their topic.
+    AlterGroupConfigsRequest(it):
+        AlterConfigs [Resource::group(&it.group)],
+        Write it.set.get(DEAD_LETTER_TOPIC.name).map(|name| name.trim()).filter(|name| !name.is_empty()).map(Resource::topic);
 }
 
 impl RequiresPermissions for pb::CreateTopicRequest {

@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use raftline_proto::access::{Operation, QuotaKind, Resource};
 use raftline_proto::api::produce_reply::Result as ReplyResult;
 use raftline_proto::api::{self, ErrorCode, ProduceReply, ProduceRequest};
+use raftline_proto::ids::Offset;
 use raftline_services::admission::receive_memory::ReceiveMemory;
 use raftline_services::admission::trace::{Trace, TraceStage};
 use raftline_services::admission::{Admitted, Denied};
@@ -72,6 +73,21 @@ pub(crate) async fn trace(
     })
 }
 
+/// Serves a conditional append. It is admitted and counted like one request of a produce stream.
+pub(crate) async fn at(
+    broker: Arc<Broker>,
+    context: Arc<RequestContext>,
+    request: api::ProduceAtRequest,
+) -> Result<api::ProduceAtReply, api::Error> {
+    let precondition = Precondition::NextOffset(Offset(request.expected_offset));
+    let (reader, mut replies) = new_stream(broker, context);
+    Box::pin(ProduceReader { precondition, ..reader }.run_one(request.produce.unwrap_or_default())).await;
+    match replies.next().await.and_then(|reply| reply.ok()?.result).ok_or_else(errors::stopping)? {
+        ReplyResult::Produced(produced) => Ok(api::ProduceAtReply { error: None, produced: Some(produced) }),
+        ReplyResult::Error(error) => Err(error),
+    }
+}
+
 fn new_stream(broker: Arc<Broker>, context: Arc<RequestContext>) -> (ProduceReader, Replies) {
     let (decided, decided_here) = mpsc::unbounded_channel();
     let (refused, refused_here) = mpsc::channel(limits::PRODUCE_IN_FLIGHT_MAX);
@@ -88,6 +104,7 @@ fn new_stream(broker: Arc<Broker>, context: Arc<RequestContext>) -> (ProduceRead
         admissions: Admissions::default(),
         next_tag: 0,
         trace: None,
+        precondition: Precondition::None,
     };
     (reader, Replies { decided: decided_here, refused: refused_here, in_flight_requests: flight })
 }
@@ -123,6 +140,8 @@ struct ProduceReader {
     next_tag: u64,
     /// The trace to attach to the next request.
     trace: Option<Arc<Trace>>,
+    /// The condition of a conditional append, which has a reader of its own.
+    precondition: Precondition,
 }
 
 impl ProduceReader {
@@ -264,6 +283,11 @@ impl ProduceReader {
                 BatchRefusal::OverBudget => errors::error(ErrorCode::Busy, OVER_BUDGET),
             })?;
         let transactional = transactional::producer(named, &info, &transactional_id)?;
+        if transactional.is_some() && self.precondition != Precondition::None {
+            let why =
+                "a transactional batch cannot have an expected offset: append it outside the transaction";
+            return Err(errors::error(ErrorCode::InvalidRequest, why));
+        }
         let share = self.flow.take(self.broker.clock.monotonic(), bytes.len() as u64).await;
         let kilobytes = u32::try_from(bytes.len().div_ceil(1024)).unwrap_or(u32::MAX).max(1);
         let permit = Arc::clone(&self.broker.budgets.produce).acquire_many_owned(kilobytes).await;
@@ -279,7 +303,7 @@ impl ProduceReader {
         let sink = ReplySink::Stream { replies: self.decided.clone(), tag };
         let sink = ReplySink::Holding(Box::new(sink), Arc::new((permit, share)));
         let append =
-            Append { group, bytes, info, durability, deadline, arrival, precondition: Precondition::None };
+            Append { group, bytes, info, durability, deadline, arrival, precondition: self.precondition };
         if let Some(producer) = transactional {
             let batch =
                 TransactionalAppend { id: transactional_id, producer, topic: image, partition, append, sink };
@@ -406,6 +430,7 @@ mod tests {
             admissions: Admissions::default(),
             next_tag: 1,
             trace: None,
+            precondition: Precondition::None,
         };
         let replies = Replies { decided: decided_here, refused: refused_here, in_flight_requests: flight };
         let mut reading = stepped(reader.run(requests));

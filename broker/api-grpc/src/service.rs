@@ -47,6 +47,14 @@ impl pb::broker_server::Broker for BrokerService {
         Ok(Response::new(traced.unwrap_or_else(ErrorReply::refused)))
     }
 
+    async fn produce_at(
+        &self,
+        request: Request<pb::ProduceAtRequest>,
+    ) -> Result<Response<pb::ProduceAtReply>, Status> {
+        let produced = produce::at(Arc::clone(&self.0), context(&request)?, request.into_inner()).await;
+        Ok(Response::new(produced.unwrap_or_else(ErrorReply::refused)))
+    }
+
     async fn fetch(&self, request: Request<pb::FetchRequest>) -> Result<Response<pb::FetchReply>, Status> {
         let (sender, body) = FetchBody::channel();
         let context = self.authorize(&request)?;
@@ -559,7 +567,7 @@ impl BrokerService {
 }
 
 /// Wraps a result in a response. An error becomes a reply with its `error` field set.
-fn respond_with_result<R: ErrorReply>(decided: Result<R, pb::Error>) -> Response<R> {
+pub(crate) fn respond_with_result<R: ErrorReply>(decided: Result<R, pb::Error>) -> Response<R> {
     respond(decided.unwrap_or_else(R::refused))
 }
 

@@ -27,6 +27,8 @@ pub(crate) fn produce(found: &ProduceError) -> ErrorCode {
         ProduceError::TooLarge { .. } => ErrorCode::MessageTooLarge,
         ProduceError::OutOfOrderSequence { .. } => ErrorCode::OutOfOrderSequenceNumber,
         ProduceError::ProducerFenced { .. } => ErrorCode::InvalidProducerEpoch,
+        // Kafka's protocol has no conditional append.
+        ProduceError::UnexpectedOffset { .. } => ErrorCode::InvalidRequest,
     }
 }
 

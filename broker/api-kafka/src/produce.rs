@@ -336,6 +336,9 @@ fn error_message(found: &ProduceError) -> String {
              was appended"
                 .into()
         }
+        ProduceError::UnexpectedOffset { expected, next } => {
+            format!("the partition's next offset is {next}, not {expected}: nothing was appended")
+        }
         ProduceError::TransactionState => {
             "the producer has an open transaction in this partition, so its batches must be transactional".into()
         }

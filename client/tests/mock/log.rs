@@ -39,6 +39,8 @@ pub struct State {
     /// The number of responses held by `Fault::Hold`.
     pub held: usize,
     pub auto_create: bool,
+    /// Whether ProduceAt fails as it does on an older broker.
+    pub lacks_conditional_appends: bool,
 }
 
 #[derive(Default)]
@@ -103,6 +105,17 @@ impl Partition {
         self.batches.push(stamped(bytes, Offset(offset), Term(self.term)).concat().into());
         self.end += u64::from(info.record_count);
         Ok(self.produced(offset, false))
+    }
+
+    /// Appends a batch if it gets the offset `expected`. A duplicate succeeds regardless, as on a broker.
+    pub fn append_at(&mut self, expected: u64, bytes: &Bytes) -> Result<api::Produced, api::Error> {
+        let producer = batch::validate(bytes).ok().and_then(|info| info.producer);
+        let is_known = self.producers.values().flatten().any(|(batch, ..)| Some(*batch) == producer);
+        if expected != self.end && !is_known {
+            let conflict = error(api::ErrorCode::UnexpectedOffset, "another offset is next");
+            return Err(api::Error { next_offset: Some(self.end), ..conflict });
+        }
+        self.append(bytes)
     }
 
     fn produced(&self, base_offset: u64, duplicate: bool) -> api::Produced {

@@ -235,6 +235,31 @@ impl Broker for Node {
         Err(Status::unimplemented("not in the mock"))
     }
 
+    async fn produce_at(&self, request: Request<ProduceAtRequest>) -> Answer<ProduceAtReply> {
+        let ProduceAtRequest { produce, expected_offset } = request.into_inner();
+        let (produce, mut state) = (produce.unwrap_or_default(), self.shared.state.lock());
+        if state.lacks_conditional_appends {
+            return Err(Status::unimplemented("an older broker"));
+        }
+        let fault = state.faults.pop_front().unwrap_or(Fault::None);
+        let mut append = || {
+            let partition = state.partition(self.node, &produce.topic, produce.partition)?;
+            partition.append_at(expected_offset, &produce.batch)
+        };
+        let refused = |code| Err(error(code, "injected by the test"));
+        let result = match fault {
+            Fault::None => append(),
+            Fault::Refuse(code) => refused(code),
+            Fault::AppendThen(code) => append().and(refused(code)),
+            Fault::BreakBefore => return Err(Status::unavailable("the mock broke the call")),
+            Fault::BreakAfter | Fault::Hold | Fault::Silent => {
+                drop(append());
+                return Err(Status::unavailable("the mock broke the call"));
+            }
+        };
+        Ok(Response::new(ProduceAtReply { error: result.clone().err(), produced: result.ok() }))
+    }
+
     async fn trace_produce(&self, _: Request<ProduceRequest>) -> Answer<TraceProduceReply> {
         Err(Status::unimplemented("not in the mock"))
     }

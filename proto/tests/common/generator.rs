@@ -11,6 +11,15 @@ pub fn folder() -> PathBuf {
 /// Writes a file for each package, and the descriptors of the client API.
 pub fn generate(into: &Path) -> Result<(), Box<dyn Error>> {
     let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("proto");
+    let queues = protox::Compiler::new([&sources])?.open_file("queues.proto")?.encode_file_descriptor_set();
+    std::fs::write(into.join("raftline.queues.v1.binpb"), queues)?;
+    // This also writes an incomplete file for the imported `api.proto`, which the next step replaces.
+    tonic_prost_build::configure()
+        .bytes(".")
+        .btree_map(".")
+        .extern_path(".raftline.api.v1", "crate::api")
+        .out_dir(into)
+        .compile_fds(protox::compile(["queues.proto"], [&sources])?)?;
     let api = protox::Compiler::new([&sources])?.open_file("api.proto")?.encode_file_descriptor_set();
     std::fs::write(into.join("raftline.api.v1.binpb"), api)?;
     let descriptors = protox::compile(["api.proto", "peer.proto"], [&sources])?;

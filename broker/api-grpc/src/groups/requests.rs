@@ -151,6 +151,9 @@ pub(crate) async fn consumer_group_heartbeat(
         return Err(errors::error(ErrorCode::InvalidRequest, text));
     }
     let joins = request.member_epoch == 0;
+    if joins {
+        check_not_share_group(broker, &group).await?;
+    }
     let asked = ConsumerHeartbeat {
         group: group.clone(),
         member_id: request.member_id,
@@ -211,6 +214,18 @@ pub(crate) async fn commit_offsets(
     commit_with(broker, context, request, submit).await
 }
 
+/// Fails if a share group has this id. Call it before a request that would create a consumer group.
+async fn check_not_share_group(broker: &Broker, group: &str) -> Result<(), Error> {
+    if !broker.shares.exists(group).await {
+        return Ok(());
+    }
+    let text = format!(
+        "`{}` is a share group, not a consumer group: choose another id, or see `raftline share --help`",
+        errors::display_name(group)
+    );
+    Err(errors::error(ErrorCode::GroupTypeMismatch, text))
+}
+
 /// Validates a commit, passes it to the group's coordinator through `submit`, and converts the answer.
 pub(crate) async fn commit_with<F: Future<Output = Result<Answer, Error>>>(
     broker: &Broker,
@@ -221,6 +236,9 @@ pub(crate) async fn commit_with<F: Future<Output = Result<Answer, Error>>>(
     let group = request.group;
     check_name(&group)?;
     let from_outside = request.member_id.is_empty();
+    if from_outside {
+        check_not_share_group(broker, &group).await?;
+    }
     let mut offsets = Vec::with_capacity(request.offsets.len());
     let (stale, current): (Vec<_>, Vec<_>) =
         request.offsets.into_iter().partition(|asked| is_of_earlier_topic(broker, context, asked));

@@ -7,7 +7,7 @@ use raftline_shard::types::{DeleteError, FetchError, ProduceError, Reply};
 #[derive(Debug, Default)]
 pub struct Refusals([Count; REASONS.len()]);
 
-const REASONS: [&str; 13] = [
+const REASONS: [&str; 14] = [
     "busy",
     "disk_full",
     "not_leader",
@@ -20,6 +20,7 @@ const REASONS: [&str; 13] = [
     "storage",
     "too_large",
     "transaction_state",
+    "unexpected_offset",
     "unknown_partition",
 ];
 
@@ -54,6 +55,7 @@ fn reason(reply: &Reply) -> Option<&'static str> {
             ProduceError::ProducerFenced { .. } => "producer_fenced",
             ProduceError::Stopping => "stopping",
             ProduceError::Unverified | ProduceError::TransactionState => "transaction_state",
+            ProduceError::UnexpectedOffset { .. } => "unexpected_offset",
         },
         Reply::Fetched(Err(error)) | Reply::Offset(Err(error)) => match error {
             FetchError::UnknownGroup => "unknown_partition",

@@ -99,6 +99,7 @@ impl<M: Machine> Runtime<M> {
                 | ProduceError::TimedOut
                 | ProduceError::OutOfOrderSequence { .. }
                 | ProduceError::ProducerFenced { .. }
+                | ProduceError::UnexpectedOffset { .. }
                 | ProduceError::Unverified
                 | ProduceError::TransactionState,
             ) => return self.step_down(now, Abort::Unknown, actions),

@@ -174,6 +174,7 @@ fn grpc(
         AuthenticationServer::new(LoginService(Arc::clone(broker))).max_decoding_message_size(of_strangers);
     let reflection = tonic_reflection::server::Builder::configure()
         .register_encoded_file_descriptor_set(raftline_proto::api::FILE_DESCRIPTOR_SET)
+        .register_encoded_file_descriptor_set(raftline_proto::queues::FILE_DESCRIPTOR_SET)
         .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
         .build_v1()
         .expect("the descriptors are a compiler's")
@@ -192,6 +193,7 @@ fn grpc(
     let peers = PeerServer::new(peers).max_decoding_message_size(MESSAGE_BYTES_MAX);
     http2_server()
         .add_routes(etcd::routes(broker))
+        .add_service(raftline_api_grpc::queues::service(broker))
         .add_service(raftline_api_grpc::redis::service(broker))
         .add_service(GatedService::for_clients(service, Arc::clone(broker)))
         .add_service(GatedService::for_clients(health, Arc::clone(broker)))

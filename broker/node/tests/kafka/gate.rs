@@ -94,6 +94,7 @@ async fn every_grpc_method_passes_the_gate() {
         include_str!("../../../../proto/proto/peer.proto"),
     );
     let (mut clients, brokers) = (methods(clients), methods(brokers));
+    clients.extend(methods(include_str!("../../../../proto/proto/queues.proto")));
     clients.extend(["Check", "Watch"].map(|method| format!("grpc.health.v1.Health/{method}")));
     assert!(clients.len() > 20 && brokers.len() > 6, "{clients:?} {brokers:?}");
     for method in clients.iter().chain(&brokers) {

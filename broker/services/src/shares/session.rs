@@ -204,6 +204,12 @@ impl Drop for ShareSession {
 }
 
 impl PendingAcknowledgement {
+    /// Returns the error if the acknowledgements were not applied, so that they have no effect.
+    #[must_use]
+    pub fn rejection(&self) -> Option<&Failure> {
+        self.0.as_ref().err()
+    }
+
     /// Waits until the acknowledgements are on a quorum's disks.
     ///
     /// # Errors

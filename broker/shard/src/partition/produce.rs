@@ -11,7 +11,9 @@ use crate::group::context::Context;
 use crate::group::parked_requests::Parked;
 use crate::group::status::RaftStatus;
 use crate::limits::{PARKED_PRODUCES_MAX, PENDING_ENTRIES_MAX};
-use crate::types::{DiskSpace, Durability, Effect, ProduceError, ProduceRequest, Produced, Reply, RequestId};
+use crate::types::{
+    DiskSpace, Durability, Effect, Precondition, ProduceError, ProduceRequest, Produced, Reply, RequestId,
+};
 use alloc::vec::Vec;
 use raftline_proto::entry::{BatchInfo, EntryBody};
 use raftline_proto::ids::{EntryId, Index, NodeId, Offset, Term};
@@ -91,7 +93,14 @@ impl Partition {
         match context.status() {
             Some(status) if status.leads() && request.in_term.is_none_or(|term| term == status.term()) => {
                 let admission = context.admission().of(request);
-                self.judge(request, (status.term(), admission), context.tail().pending().len())
+                let judged = self.judge(request, (status.term(), admission), context.tail().pending().len());
+                // A duplicate is recognised first, because its earlier copy has moved the next offset.
+                match (judged, request.precondition, context.tail().end_offset()) {
+                    (Admission::Append, Precondition::NextOffset(expected), next) if expected != next => {
+                        Admission::Refused(ProduceError::UnexpectedOffset { expected, next })
+                    }
+                    (judged, ..) => judged,
+                }
             }
             Some(status) => Admission::Refused(status.not_leader_produce()),
             None => Admission::Refused(ProduceError::NotLeader { leader: None, term: Term::ZERO }),

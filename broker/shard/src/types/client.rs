@@ -258,6 +258,12 @@ pub enum ProduceError {
     Unverified,
     /// A plain batch came from a producer with an open transaction, or an operator's marker found no open transaction.
     TransactionState,
+    /// The batch would not get the offset of its [`Precondition::NextOffset`], so it was not appended.
+    UnexpectedOffset {
+        expected: Offset,
+        /// The end of the leader's log, including uncommitted records.
+        next: Offset,
+    },
     /// The broker is shutting down. The batch was not appended.
     Stopping,
 }

@@ -1,11 +1,11 @@
 //! The parts of partition requests and replies that concern transactions.
 
-use raftline_proto::ids::{EntryId, ProducerId};
+use raftline_proto::ids::{EntryId, Offset, ProducerId};
 use raftline_proto::producers::TransactionStart;
 use raftline_proto::time::{Monotonic, Timestamp};
 use raftline_proto::transactions::Producer;
 
-/// A fact that the sender of a transactional batch or marker has established.
+/// A fact that the sender of a batch or marker has established, or that the leader must check.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Precondition {
     /// A transactional batch is accepted only if its transaction is already open in the partition.
@@ -21,6 +21,8 @@ pub enum Precondition {
     /// The marker's epoch is above that of its transaction, so a producer that already has this epoch is in a later
     /// transaction (KIP-1228).
     RaisesEpoch,
+    /// The batch is appended only if its first record gets this offset.
+    NextOffset(Offset),
 }
 
 /// A transaction that has committed records in a partition, but no marker yet.

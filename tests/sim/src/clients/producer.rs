@@ -322,6 +322,7 @@ impl Producer {
             }
             ProduceError::ProducerFenced { .. }
             | ProduceError::TooLarge { .. }
+            | ProduceError::UnexpectedOffset { .. }
             | ProduceError::Unverified
             | ProduceError::TransactionState => {
                 wishes.violation = Some(format!("{} is told {error:?}", self.describe()));

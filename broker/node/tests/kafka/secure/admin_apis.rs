@@ -232,6 +232,7 @@ async fn grpc_reflection_needs_describe_on_the_cluster() {
     let said =
         format!("{:?}", ask(secured.request_as("root", list())).await.unwrap().get_mut().message().await);
     assert!(said.contains("raftline.api.v1.Broker") && !said.contains("peer"), "{said}");
+    assert!(said.contains("raftline.queues.v1.Queues"), "{said}");
     secured.stop().await;
 }
 
