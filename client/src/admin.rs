@@ -2,6 +2,7 @@
 //! submodules add the other requests, one subject each.
 
 mod access;
+mod appends;
 mod diagnostics;
 mod groups;
 mod members;
@@ -10,6 +11,7 @@ pub use members::{MoveOptions, Removal};
 mod offsets;
 mod overview;
 mod schemas;
+mod shares;
 mod tables;
 mod topics;
 mod transactions;
@@ -17,10 +19,11 @@ mod transactions;
 use crate::clock::{self, format_duration};
 use crate::cluster::{Backoff, Cluster, NO_LEADER, refusal, time_left};
 use crate::config::{Isolation, MissingTopic};
-use crate::connection::{Purpose, Stub, describe_status, final_refusal};
+use crate::connection::{Purpose, Stub, broker_stub, describe_status, final_refusal};
 use crate::descriptions::{ClusterMetadata, NodeStatus, Spent};
 use crate::error::{AdminError, ErrorCode, Refusal};
 use crate::limits::METADATA_ATTEMPT_TIMEOUT;
+use crate::session::Session;
 use crate::start_at::StartAt;
 use crate::wire::Convert;
 use parking_lot::Mutex;
@@ -32,10 +35,12 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub(crate) use appends::AppendAttempts;
 pub use groups::{GroupDescription, GroupPartition};
 pub(crate) use groups::{by_topic, flatten_partitions};
 pub use offsets::OffsetReset;
 pub use schemas::SchemaName;
+pub(crate) use shares::queue_stub;
 pub use tables::{NewTable, TableKind};
 pub use topics::NewTopic;
 pub(crate) use transactions::{TransactionOwner, TransactionalId};
@@ -87,6 +92,8 @@ replies!(true: CreateTopicReply, FinalizeUpgradeReply, AdminReply, ConsumerGroup
 replies!(false: DescribeTopicReply, ListOffsetReply, ListConsumerGroupsReply, DescribeConsumerGroupReply, FetchOffsetsReply, CheckSchemaReply, GetSchemaReply,
     ListSubjectsReply, DescribeSubjectReply, ListUsersReply, ListAclsReply, TestAclReply, ListQuotasReply, HoldHeartbeatReply,
     ListTransactionsReply, DescribeTransactionReply, DescribeProducersReply);
+replies!(true: ProduceAtReply);
+replies!(false: InitProducerReply);
 
 /// The broker to which an admin request is sent first.
 enum Recipient<'a> {
@@ -331,6 +338,21 @@ impl Admin {
         R: Reply,
         F: Future<Output = Result<tonic::Response<R>, tonic::Status>>,
     {
+        self.request_on_session(waited, question, whom, |session| call(broker_stub(session))).await
+    }
+
+    /// Sends a request to any gRPC service, as [`Admin::request_within`] does.
+    async fn request_on_session<R, F>(
+        &self,
+        waited: Duration,
+        question: &str,
+        whom: Recipient<'_>,
+        call: impl Fn(Session) -> F,
+    ) -> Result<R, AdminError>
+    where
+        R: Reply,
+        F: Future<Output = Result<tonic::Response<R>, tonic::Status>>,
+    {
         let deadline = clock::monotonic() + waited;
         let mut backoff = Backoff::new(&self.cluster.config);
         let mut last_failure = "no broker was available".to_owned();
@@ -348,10 +370,10 @@ impl Admin {
             let hinted = hint.take();
             match self.target(&whom, hinted, silent.as_deref()) {
                 None => last_failure = NO_LEADER.into(),
-                Some((address, stub)) => {
+                Some((address, session)) => {
                     match tokio::time::timeout(
                         left,
-                        Box::pin(self.unless_silent(&whom, &address, call(stub))),
+                        Box::pin(self.unless_silent(&whom, &address, call(session))),
                     )
                     .await
                     {
@@ -453,7 +475,7 @@ impl Admin {
         whom: &Recipient<'_>,
         hint: Option<NodeId>,
         silent: Option<&str>,
-    ) -> Option<(String, Stub)> {
+    ) -> Option<(String, Session)> {
         let view = self.cluster.view();
         let node = hint.filter(|_| !matches!(whom, Recipient::Node(_))).or_else(|| match whom {
             Recipient::Controller => view.controller,
@@ -472,8 +494,8 @@ impl Admin {
                 })?
             }
         };
-        let stub = self.cluster.connections.stub(Purpose::Requests, &address).ok()?;
-        Some((address, stub))
+        let session = self.cluster.connections.session(Purpose::Requests, &address).ok()?;
+        Some((address, session))
     }
 }
 

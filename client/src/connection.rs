@@ -29,6 +29,9 @@ pub(crate) enum Purpose {
     /// The connection with this index among those that carry consumer subscriptions. Its HTTP/2 flow-control windows
     /// are small to limit memory, because a broker sends a full window of data even if the consumer does not read it.
     Subscriptions(usize),
+    /// The connection with this index among those that carry the streams of queue consumers. Its keep-alive is that of
+    /// requests, because closing it by mistake would release the consumers' records.
+    Queues(usize),
 }
 
 /// A reservation for one subscription stream on a connection, which carries a limited number of streams. Dropping it
@@ -84,16 +87,29 @@ impl Connections {
 
     /// Reserves an HTTP/2 stream as [`Self::reserve_subscription`] does, for a long call to any gRPC service.
     pub(crate) fn reserve_stream(&self, address: &str) -> Result<(Session, SubscriptionSlot), ConnectError> {
+        self.reserve(Purpose::Subscriptions, address)
+    }
+
+    /// Reserves an HTTP/2 stream for a queue consumer.
+    pub(crate) fn reserve_queue_stream(
+        &self,
+        address: &str,
+    ) -> Result<(Session, SubscriptionSlot), ConnectError> {
+        self.reserve(Purpose::Queues, address)
+    }
+
+    fn reserve(
+        &self,
+        purpose: fn(usize) -> Purpose,
+        address: &str,
+    ) -> Result<(Session, SubscriptionSlot), ConnectError> {
         let mut seats = self.slots.lock();
         let connections = seats.entry(address.to_owned()).or_default();
         let with_room =
             connections.iter().position(|taken| Arc::strong_count(taken) <= SUBSCRIPTIONS_PER_CONNECTION);
         let nth = with_room.unwrap_or(connections.len());
         connections.resize_with(connections.len().max(nth + 1), Arc::default);
-        Ok((
-            self.session(Purpose::Subscriptions(nth), address)?,
-            SubscriptionSlot { _taken: Arc::clone(&connections[nth]) },
-        ))
+        Ok((self.session(purpose(nth), address)?, SubscriptionSlot { _taken: Arc::clone(&connections[nth]) }))
     }
 
     fn endpoint(&self, purpose: Purpose, address: &str) -> Result<Endpoint, ConnectError> {
@@ -103,11 +119,11 @@ impl Connections {
             return Err(invalid("expected a host, a colon and a port number".into()));
         }
         let (stream_window, connection_window) = match purpose {
-            Purpose::Requests => (STREAM_WINDOW_BYTES, CONNECTION_WINDOW_BYTES),
+            Purpose::Requests | Purpose::Queues(_) => (STREAM_WINDOW_BYTES, CONNECTION_WINDOW_BYTES),
             Purpose::Subscriptions(_) => (SUBSCRIPTION_WINDOW_BYTES, CONSUMER_WINDOW_BYTES),
         };
         let (interval, timeout) = match purpose {
-            Purpose::Requests => (KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT),
+            Purpose::Requests | Purpose::Queues(_) => (KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT),
             Purpose::Subscriptions(_) => (CONSUMER_KEEP_ALIVE, CONSUMER_KEEP_ALIVE),
         };
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
@@ -123,7 +139,7 @@ impl Connections {
     }
 }
 
-fn broker_stub(session: Session) -> Stub {
+pub(crate) fn broker_stub(session: Session) -> Stub {
     BrokerClient::new(session)
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX)

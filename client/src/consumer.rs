@@ -5,7 +5,7 @@
 //! they commit, which saves half a round trip at the tail, and a stream message costs an eighth of a call. Prefetching
 //! has two limits: the HTTP/2 windows for bytes in transit, and [`ConsumerConfig::prefetch_bytes`] for received bytes.
 
-mod chunk;
+pub(crate) mod chunk;
 mod subscription;
 
 use crate::clock;

@@ -38,6 +38,7 @@ mod cluster;
 mod groups;
 mod node;
 mod schemas;
+mod shares;
 mod transactions;
 
-pub use {access::*, cluster::*, groups::*, node::*, schemas::*, transactions::*};
+pub use {access::*, cluster::*, groups::*, node::*, schemas::*, shares::*, transactions::*};

@@ -1,5 +1,5 @@
-//! Raftline's client: [`Producer`], [`TransactionalProducer`], [`Consumer`], [`GroupConsumer`], [`Table`] and [`Admin`]
-//! over one [`Client`].
+//! Raftline's client: [`Producer`], [`TransactionalProducer`], [`Consumer`], [`GroupConsumer`], [`QueueConsumer`],
+//! [`Table`] and [`Admin`] over one [`Client`].
 //!
 //! The client uses the native gRPC API (`proto/proto/api.proto`), discovers partition leaders, and follows leader changes.
 //! By default, a record is acknowledged once a majority of its partition's replicas has fsynced it. Retries neither
@@ -33,8 +33,8 @@
 //! crate) and `blocking` (a synchronous API). See docs/client.md for a guide with examples.
 //!
 //! To read the source, start with `client`, `config`, `error` and `record`. Continue with `cluster` (the metadata cache),
-//! `discovery` and `connection`, and then `producer`, `partitioner`, `consumer`, `group_consumer`, `transactions`, `table`
-//! and `admin`.
+//! `discovery` and `connection`, and then `producer`, `partitioner`, `consumer`, `group_consumer`, `queue_consumer`,
+//! `transactions`, `table` and `admin`.
 #![forbid(unsafe_code)]
 
 /// Defines a builder method for each field, so that callers keep compiling when a struct gains fields.
@@ -69,6 +69,7 @@ mod limits;
 mod meters;
 mod partitioner;
 mod producer;
+mod queue_consumer;
 mod record;
 #[cfg(feature = "security")]
 mod security;
@@ -95,10 +96,13 @@ pub use error::{
 pub use group_consumer::{Acknowledger, GroupConsumer};
 pub use hooks::{ConsumerInterceptor, Partitioner, ProducerInterceptor, Rebalance, RebalanceKind};
 pub use partitioner::{murmur2, partition_of_key};
-pub use producer::{Producer, Ticket};
+pub use producer::{AppendError, Producer, Ticket};
+pub use queue_consumer::{
+    AcknowledgeError, Confirmation, QueueConsumer, QueueConsumerConfig, QueueDelivery, QueueError,
+};
 #[cfg(feature = "security")]
 pub use raftline_security::{Secret, files::FileError};
-pub use record::{ConsumedRecord, Delivery, Header, Record, TopicPartition};
+pub use record::{ConsumedRecord, DUE_HEADER, Delivery, Header, Record, TopicPartition};
 #[cfg(feature = "security")]
 pub use security::{Credentials, TlsConfig};
 pub use start_at::StartAt;

@@ -67,6 +67,21 @@ pub(crate) const LEAVE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The capacity of the queue from a group consumer to its membership task.
 pub(crate) const MEMBER_COMMANDS_MAX: usize = 16;
 
+/// How long a queue consumer's fetch waits for records.
+pub(crate) const QUEUE_FETCH_WAIT_MS: u32 = 2000;
+
+/// The most acknowledge requests that await their reply on one stream. Further acknowledgements form the next batch.
+pub(crate) const QUEUE_ACKNOWLEDGEMENTS_IN_FLIGHT_MAX: usize = 2;
+
+/// The longest interval between a queue consumer's metadata refreshes.
+pub(crate) const QUEUE_METADATA_INTERVAL: Duration = Duration::from_secs(3);
+
+/// The most different errors that wait for the application in a queue consumer.
+pub(crate) const QUEUE_ERRORS_MAX: usize = 16;
+
+/// How early a record must arrive, by the client's clock, before a queue consumer warns that its due time was ignored.
+pub(crate) const QUEUE_EARLY_MARGIN_MS: i64 = 1000;
+
 /// Kafka's limit on an idempotent producer's batches in flight: brokers remember the last five.
 pub(crate) const BATCHES_IN_FLIGHT_MAX: usize = 5;
 

@@ -4,6 +4,7 @@
 
 mod backlog;
 mod batch;
+mod conditional;
 mod lane;
 mod producer_id;
 mod queue;
@@ -13,6 +14,7 @@ mod stream;
 mod ticket;
 
 pub(crate) use batch::OpenBatch;
+pub use conditional::AppendError;
 pub use ticket::Ticket;
 
 use crate::clock;
@@ -87,6 +89,7 @@ pub(crate) struct Shared {
     /// The record queue of every partition in use. The sender task keeps each partition's send state at the same index
     /// in its own list.
     queues: Mutex<Vec<Arc<Queue>>>,
+    idle_identities: conditional::IdleIdentities,
     closed: AtomicBool,
 }
 
@@ -113,6 +116,7 @@ impl Producer {
             transactional_id,
             topics: RwLock::default(),
             queues: Mutex::default(),
+            idle_identities: Mutex::default(),
             closed: AtomicBool::new(false),
         });
         let (events, receiver) = mpsc::unbounded_channel();

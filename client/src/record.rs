@@ -6,6 +6,11 @@ use raftline_proto::ids::{NodeId, Offset, PartitionIndex, Term};
 use raftline_proto::time::Timestamp;
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
+
+/// The header in which [`Record::due_at`] stores a due time, as decimal milliseconds since the Unix epoch. A share group
+/// honours it only if its config `raftline.due.header` has this value.
+pub const DUE_HEADER: &str = "raftline-due";
 
 /// A topic name and a partition number. Partitions are numbered from 0.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -113,6 +118,22 @@ impl Record {
         self
     }
 
+    /// Sets the time before which share groups do not deliver the record, if they are configured for [`DUE_HEADER`].
+    /// Other consumers receive it at once.
+    #[must_use]
+    pub fn due_at(mut self, due: Timestamp) -> Self {
+        self.headers.retain(|header| header.name != DUE_HEADER);
+        self.header(DUE_HEADER, due.get().to_string())
+    }
+
+    /// Sets the due time to `delay` from now, by this machine's clock. See [`Record::due_at`].
+    #[must_use]
+    pub fn delay(self, delay: Duration) -> Self {
+        // The clock is truncated to milliseconds, so one is added to avoid delivering early.
+        let millis = i64::try_from(delay.as_nanos().div_ceil(1_000_000) + 1).unwrap_or(i64::MAX);
+        self.due_at(Timestamp(crate::clock::wall().get().saturating_add(millis)))
+    }
+
     /// Overrides the producer's durability. Records with different levels go into separate batches.
     #[must_use]
     pub fn durability(mut self, durability: Durability) -> Self {
@@ -155,6 +176,13 @@ pub struct ConsumedRecord {
 }
 
 impl ConsumedRecord {
+    /// Returns the time in the record's last [`DUE_HEADER`], if that is a number.
+    #[must_use]
+    pub fn due_time(&self) -> Option<Timestamp> {
+        let value = self.headers.iter().rfind(|header| header.name == DUE_HEADER)?.value.as_deref()?;
+        std::str::from_utf8(value).ok()?.trim().parse().ok().map(Timestamp)
+    }
+
     /// Returns the record's topic and partition.
     #[must_use]
     pub fn topic_partition(&self) -> TopicPartition {

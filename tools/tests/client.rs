@@ -10,6 +10,7 @@ mod examples {
     pub mod group_member;
     pub mod hooks;
     pub mod idempotent_writes;
+    pub mod job_queue;
     pub mod replay;
     pub mod secured;
     pub mod worker_pool;
@@ -50,6 +51,7 @@ async fn examples_run() {
     let client = filled(&broker, 1, 0).await;
     timeout(TEST_TIMEOUT, Box::pin(examples::worker_pool::run(&client))).await.unwrap().unwrap();
     timeout(TEST_TIMEOUT, Box::pin(examples::idempotent_writes::run(&client))).await.unwrap().unwrap();
+    timeout(TEST_TIMEOUT, Box::pin(examples::job_queue::run(&client))).await.unwrap().unwrap();
     timeout(TEST_TIMEOUT, Box::pin(examples::fan_out::run(&client))).await.unwrap().unwrap();
     timeout(TEST_TIMEOUT, Box::pin(examples::replay::run(&client))).await.unwrap().unwrap();
     timeout(TEST_TIMEOUT, Box::pin(examples::group_member::run(&client))).await.unwrap().unwrap();
