@@ -2,8 +2,8 @@
 
 use crate::global_options::GlobalOptions;
 use crate::{
-    acl, bench, broker, cert, cluster, consume, context, debug, demo, dev, explain, generate, group, lock,
-    log, partition, produce, quota, schema, table, top, topic, trace, transaction, user,
+    acl, bench, broker, cert, cluster, consume, context, debug, demo, dev, dlq, explain, generate, group,
+    lock, log, partition, produce, quota, schema, share, table, top, topic, trace, transaction, user,
 };
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Parser, Subcommand};
@@ -56,6 +56,7 @@ pub enum Command {
     #[command(after_help = "Examples:\n  \
         raftline consume events --until-end\n  \
         raftline consume events --group readers -n 400\n  \
+        raftline consume jobs --share workers\n  \
         raftline consume events --from @-15m -f '%p/%o %s\\n'")]
     Consume(consume::ConsumeArgs),
     /// Inspect the cluster and manage its brokers.
@@ -82,6 +83,23 @@ pub enum Command {
         raftline group reset billing --topic orders --to-earliest --dry-run"
     )]
     Group(group::GroupCommand),
+    /// Manage share groups (work queues) and their configs.
+    #[command(
+        subcommand,
+        after_help = "Examples:\n  \
+        raftline share describe workers\n  \
+        raftline share alter workers --config raftline.retry.backoff.ms=30s\n  \
+        raftline share reset workers --topic jobs --to-earliest --dry-run"
+    )]
+    Share(share::ShareCommand),
+    /// List and redrive the dead letters of share groups.
+    #[command(
+        subcommand,
+        after_help = "Examples:\n  \
+        raftline dlq list dlq.jobs\n  \
+        raftline dlq redrive dlq.jobs --dry-run"
+    )]
+    Dlq(dlq::DlqCommand),
     /// Inspect and abort transactions.
     #[command(
         subcommand,

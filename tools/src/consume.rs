@@ -1,9 +1,10 @@
-//! `raftline consume`: reads records and prints them. `group` reads as a consumer group member, `range` finds the start
-//! and end offsets, `topics` selects the partitions, and `decoder` turns bytes into text.
+//! `raftline consume`: reads records and prints them. `group` and `share` read as a member of a group, `range` finds
+//! the start and end offsets, `topics` selects the partitions, and `decoder` turns bytes into text.
 
 mod decoder;
 mod group;
 mod range;
+mod share;
 mod topics;
 
 use crate::global_options::GlobalOptions;
@@ -33,6 +34,8 @@ pub struct ConsumeArgs {
     /// Join this consumer group, resume from its offsets and commit progress. Every record is printed at least once.
     #[arg(long, short, value_name = "GROUP", conflicts_with = "partition")]
     group: Option<String>,
+    #[command(flatten)]
+    share: share::ShareArgs,
     /// Where to start: `start`, `end`, an offset, or `@TIME` (@2026-11-22T08:30:00Z, @-15m, '2 hours ago', @ seconds or
     /// ms since 1970). With --group: only for partitions without a committed offset.
     #[arg(long, value_name = "WHERE", default_value = "start", value_parser = parse_start, allow_hyphen_values = true)]
@@ -47,7 +50,8 @@ pub struct ConsumeArgs {
     /// Stop after this many records.
     #[arg(long, short = 'n', value_name = "COUNT")]
     number: Option<u64>,
-    /// Stop at the current end of each partition. With --group: when the group reaches it.
+    /// Stop at the current end of each partition. With --group: when the group reaches it. With --share: when the group
+    /// has no backlog, which includes delayed records.
     #[arg(long)]
     until_end: bool,
     /// Which records of transactions to read.
@@ -115,6 +119,9 @@ pub async fn run(common: &GlobalOptions, mut args: ConsumeArgs) -> anyhow::Resul
     let client = common.client().await?;
     if let Some(group) = args.group.clone() {
         return group::run(common, &client, &group, args).await;
+    }
+    if let Some(group) = args.share.share.clone() {
+        return Box::pin(share::run(common, &client, &group, args)).await;
     }
     let admin = client.admin();
     let places = async {

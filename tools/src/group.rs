@@ -2,7 +2,7 @@
 //! offsets.
 
 mod offset_file;
-mod offsets;
+pub(crate) mod offsets;
 
 use crate::global_options::GlobalOptions;
 

@@ -20,6 +20,7 @@ pub mod context;
 pub mod debug;
 pub mod demo;
 pub mod dev;
+pub mod dlq;
 mod escape;
 pub mod explain;
 pub mod format;
@@ -38,6 +39,7 @@ pub mod produce;
 pub mod quota;
 pub mod schema;
 mod scrapes;
+pub mod share;
 mod signals;
 pub mod table;
 pub mod time;
@@ -113,7 +115,7 @@ async fn dispatch(common: GlobalOptions, command: Command, matches: &ArgMatches)
         Command::Topic(command) if command.has_own_timeouts() => {
             topic::run(&common, command).await.map(|()| ExitCode::SUCCESS)
         }
-        Command::Topic(command) => run_bounded(&common, topic::run(&common, command)).await,
+        Command::Topic(command) => run_bounded(&common, Box::pin(topic::run(&common, command))).await,
         Command::Produce(args) => produce::run(&common, args).await.map(|()| ExitCode::SUCCESS),
         Command::Consume(args) => consume::run(&common, args).await.map(|()| ExitCode::SUCCESS),
         Command::Cluster(command) => cluster::run(&common, command).await,
@@ -123,6 +125,8 @@ async fn dispatch(common: GlobalOptions, command: Command, matches: &ArgMatches)
             group::run(&common, command).await.map(|()| ExitCode::SUCCESS)
         }
         Command::Group(command) => run_bounded(&common, group::run(&common, command)).await,
+        Command::Share(command) => share::run(&common, command).await.map(|()| ExitCode::SUCCESS),
+        Command::Dlq(command) => dlq::run(&common, command).await.map(|()| ExitCode::SUCCESS),
         Command::Transaction(command) => run_bounded(&common, transaction::run(&common, command)).await,
         Command::Schema(command) => run_bounded(&common, schema::run(&common, command)).await,
         Command::Table(command) => table::run(&common, command).await.map(|()| ExitCode::SUCCESS),

@@ -339,7 +339,7 @@ fn changed_configs_text(configs: &[ConfigEntry]) -> String {
     format!("{}\n--all also shows the unchanged configs.\n", table(&["CONFIG", "VALUE", "DEFAULT"], &rows))
 }
 
-fn configs_text(configs: &[ConfigEntry]) -> String {
+pub(crate) fn configs_text(configs: &[ConfigEntry]) -> String {
     let rows = configs.iter().map(|config| {
         let set = if config.is_default { "" } else { "set" };
         vec![
@@ -426,7 +426,7 @@ pub fn topic_json(topic: &TopicInfo) -> serde_json::Value {
     json!({ "topic": topic.name, "id": topic.id, "partitions": partitions, "configs": topic.configs })
 }
 
-fn config_json(config: &ConfigEntry) -> serde_json::Value {
+pub(crate) fn config_json(config: &ConfigEntry) -> serde_json::Value {
     json!({
         "name": config.name,
         "value": config.value,

@@ -202,7 +202,7 @@ async fn shifted(admin: &Admin, resets: Vec<OffsetReset>, count: i64) -> anyhow:
     Ok(shifted.collect())
 }
 
-fn reset_json(reset: &OffsetReset) -> Value {
+pub(crate) fn reset_json(reset: &OffsetReset) -> Value {
     json!({
         "topic": &*reset.partition.topic,
         "partition": reset.partition.partition.0,
@@ -211,7 +211,7 @@ fn reset_json(reset: &OffsetReset) -> Value {
     })
 }
 
-fn reset_text(group: &str, resets: &[OffsetReset], dry_run: bool) -> String {
+pub(crate) fn reset_text(group: &str, resets: &[OffsetReset], dry_run: bool) -> String {
     let row = |reset: &OffsetReset| {
         vec![
             reset.partition.topic.to_string(),

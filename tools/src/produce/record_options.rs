@@ -13,6 +13,7 @@ use raftline_client::Record;
 use raftline_proto::ids::PartitionIndex;
 use raftline_proto::time::Timestamp;
 use std::sync::Arc;
+use std::time::Duration;
 
 #[derive(Debug, Args)]
 pub(super) struct RecordArgs {
@@ -42,6 +43,10 @@ pub(super) struct RecordArgs {
     /// Timestamp for lines that have none: 2026-11-22T08:30+01:00, '2 hours ago' [default: the send time].
     #[arg(long, value_name = "TIME", value_parser = time::parse_flag, allow_hyphen_values = true)]
     timestamp: Option<i64>,
+    /// Make each record due after this time, such as 30s or 2h; a plain number is seconds. Only share groups whose
+    /// config raftline.due.header is raftline-due wait for it.
+    #[arg(long, value_name = "DURATION", value_parser = crate::units::seconds)]
+    delay: Option<f64>,
 }
 
 impl RecordArgs {
@@ -101,6 +106,9 @@ impl RecordArgs {
             self.partition.map(PartitionIndex).or(record.partition.filter(|_| !self.repartition));
         record.key = record.key.or_else(|| self.key.clone().map(Bytes::from));
         record.timestamp = record.timestamp.or(self.timestamp.map(Timestamp));
+        if let Some(seconds) = self.delay {
+            record = record.delay(Duration::from_secs_f64(seconds));
+        }
         let is_only_cr = |value: &Bytes| value == "\r" && !self.json && input.leaves_carriage_returns();
         record.value.take_if(|value| self.tombstone && (value.is_empty() || is_only_cr(value)));
         if let (Some(codec), Some(value)) = (codec, &mut record.value) {

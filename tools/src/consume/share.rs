@@ -1,0 +1,151 @@
+//! `raftline consume --share`: reads as a member of a share group, and acknowledges each record after printing it.
+
+use super::{ConsumeArgs, END_CHECK_INTERVAL, Printer};
+use crate::global_options::GlobalOptions;
+use crate::output::note;
+use crate::schema::codec::SchemaReader;
+use crate::signals::StopSignals;
+use crate::timeouts::{self, Source};
+use anyhow::Context as _;
+use clap::Args;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use raftline_client::{
+    AcknowledgeError, Admin, Client, Confirmation, ErrorCode, QueueConsumer, QueueConsumerConfig,
+    QueueDelivery, TopicPartition,
+};
+use std::collections::BTreeSet;
+use tokio::time::{Instant, sleep, timeout};
+
+/// The options of `raftline consume` for share groups.
+#[derive(Debug, Args)]
+pub(super) struct ShareArgs {
+    /// Join this share group: each record goes to one member, which accepts it after printing it. The group's configs
+    /// decide where a new group starts (by default at the end) and its isolation level.
+    #[arg(long, value_name = "GROUP", conflicts_with_all = ["group", "partition", "regex", "from", "last", "until", "isolation"])]
+    pub(super) share: Option<String>,
+    /// With --share: release each record for another delivery, instead of accepting it.
+    #[arg(long, requires = "share")]
+    release: bool,
+    /// With --share: reject each record, so that it becomes a dead letter or is skipped.
+    #[arg(long, requires = "share", conflicts_with = "release")]
+    reject: bool,
+}
+
+/// Prints records until a stop condition or signal. Then returns the prefetched records and leaves the group.
+///
+/// # Errors
+/// The group cannot be joined, a record cannot be printed, or the last acknowledgements fail.
+pub(super) async fn run(
+    common: &GlobalOptions,
+    client: &Client,
+    group: &str,
+    args: ConsumeArgs,
+) -> anyhow::Result<()> {
+    let (admin, stops) = (client.admin(), StopSignals::new()?);
+    let joining = async {
+        let partitions = args.topics.find(&admin).await?.partitions();
+        let topics: BTreeSet<&str> = partitions.iter().map(|partition| &*partition.topic).collect();
+        let mut config = QueueConsumerConfig::default();
+        let number = args.number.and_then(|number| usize::try_from(number).ok());
+        config.in_flight_max = config.in_flight_max.min(number.unwrap_or(usize::MAX));
+        let starts_at_end = starts_at_end(&admin, group).await;
+        let consumer = client.queue_consumer(group, topics, config).await?;
+        if starts_at_end {
+            note(&format!(
+                "note: share group {group} is new, so it receives only new records. To read existing ones, stop it \
+                 and run `raftline share reset`"
+            ));
+        }
+        Ok((partitions, consumer))
+    };
+    let (partitions, mut consumer) = timeouts::bounded(common, joining).await?;
+    let printed = print_all(common, &admin, (group, &partitions), &mut consumer, args, stops).await;
+    let closed = timeout(common.timeout(), consumer.close()).await;
+    printed?;
+    let unconfirmed = "the last records may be delivered again";
+    closed
+        .ok()
+        .with_context(|| format!("{unconfirmed}: no broker answered within --timeout"))?
+        .context(unconfirmed)
+}
+
+async fn print_all(
+    common: &GlobalOptions,
+    admin: &Admin,
+    (group, partitions): (&str, &[TopicPartition]),
+    consumer: &mut QueueConsumer,
+    mut args: ConsumeArgs,
+    mut stops: StopSignals,
+) -> anyhow::Result<()> {
+    let mut printer = Printer::new(common, &mut args);
+    let mut schemas = args.schema.then(|| SchemaReader::new(admin.clone(), args.skip_unreadable));
+    let (mut printed, mut since, mut unconfirmed) = (0, common.began, FuturesUnordered::new());
+    let (source, mut has_warned) = (|| Source::Partitions(partitions.to_vec()), false);
+    while args.number != Some(printed) {
+        let delivery = tokio::select! {
+            biased;
+            () = stops.received() => break,
+            Some(confirmed) = unconfirmed.next() => {
+                match confirmed {
+                    Err(error @ AcknowledgeError::Refused(_)) => return Err(error.into()),
+                    Err(error) if !std::mem::replace(&mut has_warned, true) => {
+                        note(&format!("warning: some records may be delivered again, because {error}"));
+                    }
+                    Ok(()) | Err(_) => {}
+                }
+                continue;
+            }
+            delivery = consumer.next() => delivery?,
+            () = wait_until_drained(admin, group, partitions), if args.until_end => break,
+            error = timeouts::wait_until_unreachable(common, admin, since, source) => return Err(error),
+        };
+        since = Instant::now();
+        let record = match &mut schemas {
+            Some(schemas) => schemas.read(delivery.record().clone()).await?,
+            None => Some(delivery.record().clone()),
+        };
+        let Some(record) = record else {
+            unconfirmed.push(delivery.reject());
+            continue;
+        };
+        // Flush every record. If the process were killed, a buffered record could be accepted but never printed.
+        printer.print(record)?;
+        printer.flush()?;
+        unconfirmed.push(args.share.acknowledge(delivery));
+        printed += 1;
+    }
+    Ok(())
+}
+
+impl ShareArgs {
+    fn acknowledge(&self, delivery: QueueDelivery) -> Confirmation {
+        match (self.release, self.reject) {
+            (true, _) => delivery.nack(None),
+            (false, true) => delivery.reject(),
+            (false, false) => delivery.ack(),
+        }
+    }
+}
+
+/// Returns true if the group does not exist yet and would skip the existing records, as far as the user may know that.
+async fn starts_at_end(admin: &Admin, group: &str) -> bool {
+    admin.describe_share_group(group).await.is_err_and(|error| error.code() == Some(ErrorCode::GroupNotFound))
+        && admin.group_configs(group).await.is_ok_and(|configs| {
+            configs.iter().any(|config| config.name == "share.auto.offset.reset" && config.is_default)
+        })
+}
+
+/// Waits until the group has no backlog in these partitions.
+async fn wait_until_drained(admin: &Admin, group: &str, partitions: &[TopicPartition]) {
+    loop {
+        sleep(END_CHECK_INTERVAL).await;
+        // A failed request is retried at the next check.
+        let Ok(described) = admin.describe_share_group(group).await else { continue };
+        let drained = described.partitions.iter().filter(|found| found.backlog == Some(0));
+        let drained: BTreeSet<_> = drained.map(|found| &found.partition).collect();
+        if partitions.iter().all(|partition| drained.contains(partition)) {
+            return;
+        }
+    }
+}

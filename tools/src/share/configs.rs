@@ -1,0 +1,101 @@
+//! `raftline share configs` and `raftline share alter`.
+
+use crate::global_options::GlobalOptions;
+use crate::output::note;
+use crate::timeouts::bounded;
+use crate::topic::{config_json, configs_text, parse_config};
+use crate::{input, units};
+use anyhow::{Context as _, anyhow, ensure};
+use clap::Args;
+use raftline_client::{Admin, ErrorCode, NewTopic};
+use raftline_shard::controller::group_configs::DEAD_LETTER_TOPIC;
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::io::{self, IsTerminal as _};
+
+/// The options of `raftline share alter`.
+#[derive(Debug, Args)]
+pub struct ShareAlterArgs {
+    group: String,
+    /// Set a config; durations accept units, such as 30s. May be repeated. See `raftline share configs`.
+    #[arg(long = "config", short, value_name = "NAME=VALUE", value_parser = parse_config)]
+    configs: Vec<(String, String)>,
+    /// Reset a config to its default. May be repeated.
+    #[arg(long, value_name = "NAME")]
+    reset: Vec<String>,
+    /// Create the group's dead-letter topic if it is missing, without asking.
+    #[arg(long)]
+    create_dlq: bool,
+}
+
+pub(super) async fn show(common: &GlobalOptions, admin: &Admin, group: &str) -> anyhow::Result<()> {
+    let configs = admin.group_configs(group).await?;
+    common.print(&configs_text(&configs), &configs.iter().map(config_json).collect())
+}
+
+pub(super) async fn alter(common: &GlobalOptions, admin: &Admin, args: ShareAlterArgs) -> anyhow::Result<()> {
+    let ShareAlterArgs { group, configs, reset, create_dlq } = args;
+    let is_configured = !configs.is_empty() || !reset.is_empty();
+    ensure!(is_configured || create_dlq, "nothing to change: give --config NAME=VALUE or --reset NAME");
+    let set = configs.into_iter().map(in_milliseconds).collect::<anyhow::Result<BTreeMap<_, _>>>()?;
+    let altering = async {
+        let mut topic = set.get(DEAD_LETTER_TOPIC.name).cloned();
+        if topic.is_none() && create_dlq && !reset.iter().any(|name| name == DEAD_LETTER_TOPIC.name) {
+            let mut current = admin.group_configs(&group).await?.into_iter();
+            topic = current.find(|config| config.name == DEAD_LETTER_TOPIC.name).map(|config| config.value);
+        }
+        let topic = topic.map(|topic| topic.trim().to_owned()).filter(|topic| !topic.is_empty());
+        ensure!(
+            topic.is_some() || !create_dlq,
+            "nothing was changed, because the group has no dead-letter topic to create: add --config {}=dlq.NAME",
+            DEAD_LETTER_TOPIC.name
+        );
+        if is_configured {
+            admin.alter_group_configs(&group, set, reset).await?;
+        }
+        let Some(topic) = topic else { return Ok(None) };
+        let described = admin.describe_topic(&topic).await;
+        Ok(described
+            .is_err_and(|error| error.code() == Some(ErrorCode::UnknownTopicOrPartition))
+            .then_some(topic))
+    };
+    let (mut text, mut created) = (format!("Updated share group {group}\n"), None);
+    if let Some(topic) = bounded(common, altering).await? {
+        if create_dlq || wants_topic(&topic).await? {
+            let creating =
+                admin.create_topic(&NewTopic::new(&topic).config(ACCEPTS_DEAD_LETTERS, "true")).await;
+            creating
+                .with_context(|| format!("the group's configs are set, but topic {topic} was not created"))?;
+            text += &format!("Created dead-letter topic {topic}\n");
+            created = Some(topic);
+        } else {
+            note(&format!(
+                "warning: topic {topic} does not exist, so dead letters will wait. Add --create-dlq, or run \
+                 `raftline topic create {topic} --config {ACCEPTS_DEAD_LETTERS}=true`"
+            ));
+        }
+    }
+    common.print(&text, &json!({ "group": group, "altered": is_configured, "created_topic": created }))
+}
+
+/// Asks whether to create a missing dead-letter topic. Returns false if there is no terminal.
+async fn wants_topic(topic: &str) -> anyhow::Result<bool> {
+    if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
+        return Ok(false);
+    }
+    note(&format!("The dead-letter topic {topic} does not exist. Create it? [y/N]"));
+    let answer = tokio::task::spawn_blocking(input::read_line).await??;
+    Ok(["y", "yes"].contains(&&*answer.trim().to_ascii_lowercase()))
+}
+
+/// Converts a duration with units to the plain number that brokers expect.
+fn in_milliseconds((name, value): (String, String)) -> anyhow::Result<(String, String)> {
+    if name.rsplit('.').next() != Some("ms") || value.trim().parse::<i64>().is_ok() {
+        return Ok((name, value));
+    }
+    let millis =
+        units::millis(&value).map_err(|why| anyhow!("`{value}` is not a valid value for {name}: {why}"))?;
+    Ok((name, millis.to_string()))
+}
+
+const ACCEPTS_DEAD_LETTERS: &str = "errors.deadletterqueue.group.enable";
