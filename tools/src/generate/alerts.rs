@@ -191,6 +191,28 @@ const ALERTS: &[Alert] = &[
             longer needed, run `raftline group delete GROUP`.",
     },
     Alert {
+        name: "ShareGroupBacklogOld",
+        query: "raftline_share_group_oldest_record_age_seconds{JOB} > 3600",
+        minutes: 15,
+        severity: WARNING,
+        summary: "The oldest unfinished record of share group {{ $labels.group }} is more than an hour old.",
+        remedy: "Run `raftline share describe GROUP`. If the group has no members, or its backlog grows, start more \
+            workers before retention deletes the records. If the records in flight and the delayed ones add up to \
+            `share.partition.max.record.locks`, raise that config with `raftline share alter`. Delayed records \
+            count too, so raise the alert's threshold for a group that delays records for longer than an hour.",
+    },
+    Alert {
+        name: "DeadLettersStuck",
+        query: "raftline_share_group_pending_dead_letters{JOB} > 0",
+        minutes: 10,
+        severity: WARNING,
+        summary: "Share group {{ $labels.group }} has {{ $value }} dead letters that are not written yet.",
+        remedy: "`raftline share configs GROUP` names the dead-letter topic. It must exist, have a leader, and have \
+            `errors.deadletterqueue.group.enable=true`; `raftline share alter GROUP --create-dlq` creates it. The \
+            leaders of the group's partitions log the cause. After a leader change, the letters are written once a \
+            worker fetches. Until then their records count as unfinished, and can stop the group.",
+    },
+    Alert {
         name: "LastStableOffsetStuck",
         query: "raftline_oldest_transaction_age_seconds{JOB} > raftline_transaction_timeout_max_seconds{JOB}",
         minutes: 5,
