@@ -52,16 +52,12 @@ pub(super) async fn keys(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
 
 pub(super) async fn leases(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     viewer.topic(Operation::Read, &query.name)?;
-    let Outcome::Leases(all) = ask(viewer, query, TableOperation::Leases(LeaseLeasesRequest {})).await?
-    else {
-        return Err(unexpected());
-    };
-    let ((total, shown), mut rows) = (query.window(all.leases), Vec::new());
-    for lease in shown {
-        let request = TableOperation::TimeToLive(LeaseTimeToLiveRequest { id: lease.id, keys: true });
+    let ((total, shown), mut rows) = (query.window(lease_ids(viewer, query).await?), Vec::new());
+    for id in shown {
+        let request = TableOperation::TimeToLive(LeaseTimeToLiveRequest { id, keys: true });
         let Outcome::TimeToLive(it) = ask(viewer, query, request).await? else { return Err(unexpected()) };
         rows.push(json!({
-            "id": format!("{:x}", lease.id), "ttl": it.ttl.max(0), "granted": it.granted_ttl, "keys": it.keys.len(),
+            "id": format!("{id:x}"), "ttl": it.ttl.max(0), "granted": it.granted_ttl, "keys": it.keys.len(),
             "first_key": it.keys.first().map(|key| shortened(key)),
         }));
     }
@@ -73,9 +69,14 @@ pub(super) async fn locks(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     viewer.topic(Operation::Read, &query.name)?;
     let request = RangeRequest { limit: LOCK_KEYS_MAX, keys_only: true, ..with_prefix(&query.filter) };
     let (found, mut locks) = (range(viewer, query, request).await?, BTreeMap::<_, Vec<_>>::new());
-    for it in found.kvs.iter().filter(|it| it.lease != 0) {
-        if let Some(name) = it.key.strip_suffix(format!("/{:x}", it.lease).as_bytes()) {
-            locks.entry(name).or_default().push((it.create_revision, it.lease));
+    // A range without values omits each key's lease, so the end of the key is compared with the live leases.
+    let live: BTreeMap<_, _> =
+        lease_ids(viewer, query).await?.into_iter().map(|id| (format!("{id:x}").into_bytes(), id)).collect();
+    for it in &found.kvs {
+        if let Some(at) = memchr::memrchr(b'/', &it.key)
+            && let Some(lease) = live.get(&it.key[at + 1..])
+        {
+            locks.entry(&it.key[..at]).or_default().push((it.create_revision, *lease));
         }
     }
     let (total, shown) = query.window(locks);
@@ -84,6 +85,14 @@ pub(super) async fn locks(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
         Some(json!({ "name": shortened(name), "lease": format!("{lease:x}"), "revision": revision, "waiting": contenders.len() - 1 }))
     });
     Ok(charged(viewer, list_view(rows, json!({ "total": total, "is_whole": !found.more }))).await)
+}
+
+async fn lease_ids(viewer: &Viewer, query: &ViewQuery) -> Result<Vec<i64>, HttpError> {
+    let Outcome::Leases(all) = ask(viewer, query, TableOperation::Leases(LeaseLeasesRequest {})).await?
+    else {
+        return Err(unexpected());
+    };
+    Ok(all.leases.into_iter().map(|lease| lease.id).collect())
 }
 
 /// Returns a table's number of keys and its size in bytes.
@@ -157,7 +166,7 @@ async fn redis_keys(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
         _ => Value::Null,
     };
     let replies = run(viewer, query, &reads).await?;
-    let rows = keys.iter().zip(replies.chunks_exact(4)).map(|(key, it)| json!({
+    let rows = keys.iter().zip(replies.as_chunks::<4>().0).map(|(key, it)| json!({
         "key": shortened(key), "type": field(&it[0]), "ttl_ms": field(&it[1]), "size": field(&it[2]), "value": field(&it[3]),
     }));
     Ok(list_view(

@@ -28,7 +28,7 @@ const leaderLog = (it: Partition) => it.replicas.find((replica) => replica.node 
 const leader = (it: Partition) => it.leader ?? <Badge kind="bad">none</Badge>;
 
 function ReplicaBadge({ replica: { node, up, in_sync, witness, log }, detail }: { replica: Replica; detail?: string }) {
-  const who = `${witness ? "witness " : ""}${node}`;
+  const who = `${witness ? "witness " : detail ? "broker " : ""}${node}`;
   if (!up || log?.closed) return <Badge kind="bad">{`${who}: ${up ? `offline, ${log?.closed}` : "down"}`}</Badge>;
   const facts = [detail, !in_sync && "out of sync"].filter(Boolean).join(", ");
   return <Badge kind={in_sync ? "good" : "warn"}>{facts ? `${who}: ${facts}` : who}</Badge>;
@@ -95,7 +95,7 @@ export function RaftState({ name }: { name: string }) {
           { title: "Leader", cell: leader },
           { title: "Term", kind: "number", cell: (it) => it.term },
           { title: "Commit index", kind: "number", cell: (it) => count(leaderLog(it)?.commit) },
-          { title: "Last fsynced index, by broker", kind: "wide", cell: replicas },
+          { title: "Last fsynced index", kind: "wide", cell: replicas },
         ]}
       />
     </>
