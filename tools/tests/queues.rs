@@ -255,6 +255,22 @@ async fn consumer_reads_a_topic_that_is_created_again() {
 }
 
 #[tokio::test]
+async fn fetch_quota_delays_later_fetches() {
+    let (broker, client) = start(&[]).await;
+    broker.ok(&["quota", "create", "--user", "ANONYMOUS", "consumer_byte_rate=20000"], b"");
+    let (mut consumer, producer) = (join(&client, 1).await, client.producer(ProducerConfig::default()));
+    for _ in 0..8 {
+        producer.send(Record::to("t").value(vec![0; 10_000])).await.unwrap().await.unwrap();
+    }
+    let began = monotonic();
+    for _ in 0..8 {
+        next(&mut consumer).await.ack().await.unwrap();
+    }
+    // The first seven records take 3.5 s at this rate, less the allowed burst.
+    assert!(began.elapsed() >= Duration::from_secs(2), "{:?}", began.elapsed());
+}
+
+#[tokio::test]
 async fn group_id_names_one_kind_of_group() {
     let (_broker, client) = start(&[]).await;
     let (admin, _member) = (client.admin(), join(&client, 1).await);
