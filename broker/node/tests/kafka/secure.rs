@@ -3,6 +3,7 @@
 mod admin_apis;
 mod audit;
 mod authentication;
+mod http_permissions;
 mod permissions;
 mod quotas;
 mod tls;
