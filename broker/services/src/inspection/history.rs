@@ -129,7 +129,7 @@ fn p99_ms(now: &DistributionSnapshot, before: Option<&DistributionSnapshot>) -> 
 }
 
 const INTERVAL_MS: i64 = 10_000;
-/// One hour.
+/// The number of intervals in an hour.
 const SAMPLES_MAX: usize = 360;
 /// The most consumer groups whose lag one broker adds up.
 const GROUPS_MAX: usize = 500;

@@ -85,6 +85,10 @@ function Editor({ topic, config }: { topic: string; config: Config }) {
   useLayoutEffect(() => {
     if (isEditing != null) cell.current?.querySelector<HTMLElement>("input, select, button")?.focus();
   }, [isEditing]);
+  // A changed config moves to the top, and a row that moves loses the focus.
+  useLayoutEffect(() => {
+    if (isEditing === false && document.activeElement === document.body) cell.current?.querySelector("button")?.focus();
+  }, [isChanged(config)]);
   async function submit(values: Values) {
     const wanted = values("reset") ? null : parseConfig(name, values("value"));
     await send("PUT", "topic-configs", { name: topic }, { [name]: wanted });
