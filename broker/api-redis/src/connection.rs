@@ -2,7 +2,7 @@
 //! again, so a pipeline shares commits without any waiting.
 
 use crate::RedisListener;
-use crate::limits::{READ_BYTES_MAX, READ_BYTES_MIN, UNRESERVED_BYTES_MAX};
+use crate::limits::{DRAIN_TIME, READ_BYTES_MAX, READ_BYTES_MIN, UNRESERVED_BYTES_MAX};
 use crate::output::{Closed, output};
 use crate::session::Session;
 use raftline_listener::acceptor::Connection;
@@ -14,23 +14,42 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::timeout;
 
+/// The reason why no further commands are read.
+#[derive(PartialEq, Eq)]
+enum Ending {
+    Closed,
+    ProtocolError,
+}
+
+impl From<Closed> for Ending {
+    fn from(Closed: Closed) -> Self {
+        Self::Closed
+    }
+}
+
 /// Serves a connection until it ends.
 pub(crate) async fn serve(listener: Arc<RedisListener>, socket: Connection, id: u64) {
     let broker = &listener.broker;
     let Some(socket) = secure(broker, REDIS.into(), listener.policy, socket).await else { return };
     let identity = Arc::clone(&socket.identity);
-    let (reader, writer) = tokio::io::split(socket);
+    let (mut reader, writer) = tokio::io::split(socket);
     let (output, writing) = output(writer, Arc::clone(&broker.budgets.redis_replies));
     let mut session = Session::new(Arc::clone(&listener), Arc::clone(&identity), output, id);
     let reading = async move {
-        if let Some(why) = identity.refusal {
+        let ending = if let Some(why) = identity.refusal {
             broker.admission.reject_unauthenticated(&identity.client, why);
             session.pipeline.push_error(&format!("ERR {why}"));
+            Ending::Closed
         } else {
-            let Err(Closed) = read_commands(&mut session, reader).await;
-        }
+            let Err(ending) = read_commands(&mut session, &mut reader).await;
+            ending
+        };
         // The commands before an error or a `QUIT` are still executed and answered.
         drop(session.flush().await);
+        if ending == Ending::ProtocolError {
+            // A client reads the error only after it has sent its whole command, which may be too large.
+            drop(timeout(DRAIN_TIME, tokio::io::copy(&mut reader, &mut tokio::io::sink())).await);
+        }
     };
     let mut writing = std::pin::pin!(writing);
     let written = tokio::select! {
@@ -46,7 +65,7 @@ pub(crate) async fn serve(listener: Arc<RedisListener>, socket: Connection, id: 
 async fn read_commands(
     session: &mut Session,
     mut reader: impl AsyncRead + Unpin,
-) -> Result<std::convert::Infallible, Closed> {
+) -> Result<std::convert::Infallible, Ending> {
     let broker = Arc::clone(&session.listener.broker);
     let (mut input, mut scanner, mut memory) = (Vec::new(), CommandScanner::default(), None);
     let mut stopped = std::pin::pin!(broker.stop.cancelled());
@@ -62,7 +81,7 @@ async fn read_commands(
         let mut limited = (&mut reader).take(READ_BYTES_MAX);
         tokio::select! {
             biased;
-            () = &mut stopped => return Err(Closed),
+            () = &mut stopped => return Err(Ending::Closed),
             read = timeout(patience, limited.read_buf(&mut input)) => read.ok().and_then(Result::ok).filter(|bytes| *bytes > 0).ok_or(Closed)?,
         };
         let was_filled = input.len() == input.capacity();
@@ -84,12 +103,12 @@ async fn handle_commands(
     session: &mut Session,
     scanner: &mut CommandScanner,
     input: &[u8],
-) -> Result<usize, Closed> {
+) -> Result<usize, Ending> {
     let (mut rest, mut arguments) = (input, Vec::new());
     loop {
         let frame = scanner.scan(rest).map_err(|error| {
             session.pipeline.push_error(&format!("ERR {error}"));
-            Closed
+            Ending::ProtocolError
         })?;
         let Some(frame) = frame else { return Ok(input.len() - rest.len()) };
         let (encoded, after) = rest.split_at(frame.bytes);

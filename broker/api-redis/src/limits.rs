@@ -31,3 +31,6 @@ pub(crate) const DIRECTORY_AGE_MAX: Duration = Duration::from_secs(2);
 
 /// How long `INFO` waits for the size of the table.
 pub(crate) const INFO_WAIT: Duration = Duration::from_secs(1);
+
+/// How long input is discarded after a protocol error, before the connection is closed.
+pub(crate) const DRAIN_TIME: Duration = Duration::from_secs(1);

@@ -257,7 +257,10 @@ fn unknown_command(args: &[&[u8]]) -> Refusal {
 fn cannot_open(name: &str, error: OpenError) -> Refusal {
     match error {
         OpenError::NotATable => {
-            format!("ERR the topic {name} is not a Redis table. Start the brokers with another --redis-table")
+            format!(
+                "ERR the topic {name} is not a Redis table. Delete it and create it with `raftline table create {name} \
+                 --redis`, or start the brokers with another --redis-table"
+            )
         }
         OpenError::Topic(TopicError::Refused(refused)) if !refused.is_retriable() => {
             format!("ERR the table {name} cannot be created: {}", refused.text)

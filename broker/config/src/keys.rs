@@ -541,8 +541,9 @@ pub const KEYS: &[Key] = &[
         ..unset(
             "max-connections",
             "[LISTENER=]N",
-            "Maximum number of connections per listener. LISTENER=N applies to one listener: GRPC, HTTP or \
-             the name of a --kafka listener [default: up to 2048, depending on ulimit -n]",
+            "Maximum number of connections per listener. LISTENER=N applies to one listener: GRPC, HTTP, \
+             ETCD-V3, REDIS-RESP or the name of a --kafka listener [default: up to 2048, depending on \
+             ulimit -n]",
         )
     },
     Key {

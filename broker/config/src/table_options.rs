@@ -48,13 +48,19 @@ impl Reader<'_> {
                 (check_topic_name(name).is_ok() && !is_internal(name)).then(|| name.to_owned())
             })
         };
-        Ok(TablesConfig {
+        let config = TablesConfig {
             etcd_table: table("etcd-table")?,
             etcd: self.table_listener("etcd", "advertise-etcd", "broker1.example:2379")?,
             redis_table: table("redis-table")?,
             redis: self.table_listener("redis", "advertise-redis", "broker1.example:6379")?,
             memory_bytes: self.size("table-memory", 1 << 20, 1 << 50)?,
-        })
+        };
+        if config.etcd.is_some() && config.redis.is_some() && config.etcd_table == config.redis_table {
+            return Err(
+                self.invalid("redis-table", "another name than --etcd-table, because a table serves one API")
+            );
+        }
+        Ok(config)
     }
 
     fn table_listener(

@@ -11,7 +11,9 @@ use std::time::Duration;
 #[non_exhaustive]
 pub enum TableError {
     /// No topic has this name.
-    #[error("table `{table}` does not exist: create it first (`raftline table create {table}`)")]
+    #[error(
+        "table `{table}` does not exist: create it first (`raftline table create {table}`, with `--redis` for Redis clients)"
+    )]
     NotFound { table: String },
     /// The name belongs to an ordinary topic, or to a table for another API.
     #[error(

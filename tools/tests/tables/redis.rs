@@ -60,7 +60,10 @@ fn a_pipeline_is_answered_in_order_and_survives_a_kill() {
 #[test]
 fn bad_input_gets_an_error_after_the_earlier_replies() {
     let broker = start();
-    let replies = exchange(broker.data(), "SET a 1\n*2\r\n$3\r\nGET\r\n$9000000\r\n");
+    let replies = exchange(
+        broker.data(),
+        format!("SET a 1\n*2\r\n$3\r\nGET\r\n$9000000\r\n{}\r\n", "x".repeat(9_000_000)),
+    );
     assert_eq!(replies, "+OK -ERR Protocol error: invalid bulk length (a command may have at most 8 MiB)");
     assert_eq!(exchange(broker.data(), "POST / HTTP/1.1\r\nHost: x\r\n\r\nDEL a\r\n"), "");
     let large = format!("*3\r\n$3\r\nSET\r\n$1\r\na\r\n$5000000\r\n{}\r\n", "x".repeat(5_000_000));
