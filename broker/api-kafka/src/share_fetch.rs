@@ -111,7 +111,12 @@ async fn acquire(
         .min(KAFKA_FETCH_BYTES_MAX)
         .min(listener.broker.admission.fetch_bytes_max(&call.context));
     let limits = AcquireLimits {
-        records_max: usize::try_from(request.records_max).unwrap_or(0),
+        // As in Kafka, a size limit of 0 returns no records, although the first batch may exceed any other limit.
+        records_max: if request.bytes_max > 0 {
+            usize::try_from(request.records_max).unwrap_or(0)
+        } else {
+            0
+        },
         bytes_max: usize::try_from(bytes_max).unwrap_or(usize::MAX),
         is_strict: request.is_strict,
     };

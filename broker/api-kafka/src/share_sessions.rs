@@ -17,11 +17,14 @@ use std::sync::Arc;
 #[derive(Default)]
 pub(crate) struct ShareSessions(Mutex<HashMap<(String, String), OpenSession>>);
 
+/// A topic's id and a partition's index.
+type PartitionId = (Uuid, i32);
+
 struct OpenSession {
     connection: ConnectionId,
     /// The epoch that the next request must have.
     epoch: i32,
-    partitions: BTreeSet<(Uuid, i32)>,
+    partitions: BTreeSet<PartitionId>,
     session: Arc<ShareSession>,
 }
 
@@ -33,7 +36,7 @@ impl ShareSessions {
         shares: &Arc<ShareGroups>,
         (api, connection): (Api, ConnectionId),
         request: &ShareRequest,
-    ) -> Result<(Arc<ShareSession>, Vec<(Uuid, i32)>), ShareError> {
+    ) -> Result<(Arc<ShareSession>, Vec<PartitionId>), ShareError> {
         if [&request.group_id, &request.member_id].iter().any(|id| id.is_empty() || id.len() > NAME_BYTES_MAX)
         {
             let why = format!("the group id and the member id must have from 1 to {NAME_BYTES_MAX} bytes");

@@ -3,7 +3,7 @@
 
 use crate::limits::{SHARE_SCAN_BYTES_MAX, SHARE_SCAN_RECORDS_MAX};
 use bytes::Bytes;
-use raftline_machines::shares::queue::{Batch, DeadLetter, Read, ReadTarget, RecordInfo};
+use raftline_machines::shares::queue::{Batch, DeadLetter, QueueRead, ReadTarget, RecordInfo};
 use raftline_proto::batch::compact::{Left, rewritten};
 use raftline_proto::batch::{self, BatchHeader, BatchView, Builder, Codec, Header, Record};
 use raftline_proto::shares::Cause;
@@ -14,12 +14,12 @@ use std::collections::VecDeque;
 /// Lists the records of fetched batches that `read` is for. Markers and aborted batches must already be hidden. Omits
 /// the last batches if the first ones hold too many records.
 #[must_use]
-pub fn scan(fetched: Vec<Bytes>, read: &Read, settings: &ShareSettings) -> Vec<Batch> {
+pub fn scan(fetched: Vec<Bytes>, read: &QueueRead, settings: &ShareSettings) -> Vec<Batch> {
     let (mut batches, mut records_total, mut decoded_bytes) = (Vec::new(), 0, 0);
-    for mut bytes in fetched {
+    for bytes in fetched {
         let Ok(header) = BatchHeader::decode(&bytes) else { break };
         let (from, up_to) = (header.base_offset.0, header.next_offset().0);
-        let mut records = VecDeque::new();
+        let (mut records, mut part) = (VecDeque::new(), None);
         let wanted = match &read.target {
             ReadTarget::Ahead => None,
             ReadTarget::Records(all) => {
@@ -43,12 +43,15 @@ pub fn scan(fetched: Vec<Bytes>, read: &Read, settings: &ShareSettings) -> Vec<B
                 });
             // Redelivering one record should not resend its whole batch.
             if let Some(view) = view.filter(|_| is_trimmed)
-                && let Ok(Left::Some(part)) = rewritten(&view, |record| is_wanted(record.offset.0))
+                && let Ok(Left::Some(trimmed)) = rewritten(&view, |record| is_wanted(record.offset.0))
             {
-                bytes = part;
+                part = Some(trimmed);
             }
         }
         records_total += records.len();
+        // A cached batch must not pin a memory map, or a buffer that counts against the memory for fetches.
+        let copy = || if records.is_empty() { Bytes::new() } else { Bytes::copy_from_slice(&bytes) };
+        let bytes = part.unwrap_or_else(copy);
         batches.push(Batch { from, up_to, bytes, records });
         if records_total >= SHARE_SCAN_RECORDS_MAX || decoded_bytes >= SHARE_SCAN_BYTES_MAX {
             break;

@@ -38,7 +38,7 @@ pub struct ShareRequest {
     pub forgotten: Vec<(Uuid, i32)>,
 }
 
-/// One partition of a [`ShareRequest`].
+/// A partition that a request names, with the acknowledgements for it, if any.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SharePartition {
     pub topic_id: Uuid,

@@ -1,5 +1,7 @@
 //! Tests a share group's queue together with its coordinator, over a log in memory.
 
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
 use bytes::Bytes;
 use raftline_machines::machine::{Abort, Expiry, Machine, Output, State, TopicSummary};
 use raftline_machines::shares::queue::{

@@ -15,7 +15,7 @@ pub use groups::{PartitionStatus, ShareMembership};
 pub use raftline_machines::shares::queue::{
     Acknowledgement, AcquireLimits, AcquiredRange, Acquisition, Verdict,
 };
-pub use session::{PendingAcknowledgement, ShareSession};
+pub use session::{FetchResult, PendingAcknowledgement, ShareSession};
 
 use super::cluster::Cluster;
 use super::groups::router::GroupRouter;

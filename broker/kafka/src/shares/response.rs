@@ -41,7 +41,7 @@ pub struct ShareResponse {
     pub node_endpoints: Vec<NodeEndpoint>,
 }
 
-/// One partition's part of a [`ShareResponse`].
+/// The outcome of one partition's acknowledgements, and the records that were acquired from it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SharePartitionResponse {
     pub fetch_error: ShareError,

@@ -4,7 +4,7 @@
 //! that are due or were released, so that it never waits behind the first.
 
 use super::limits::REREAD_RECORDS_MAX;
-use super::queue::{Batch, Read, ReadTarget};
+use super::queue::{Batch, QueueRead, ReadTarget};
 use super::unfinished::{Status, Unfinished};
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -31,7 +31,7 @@ impl Cache {
     }
 
     /// Starts a read, if one is needed and the cache holds less than `bytes_max` of its kind.
-    pub fn next_read(&mut self, records: &Unfinished, end: u64, bytes_max: usize) -> Option<Read> {
+    pub fn next_read(&mut self, records: &Unfinished, end: u64, bytes_max: usize) -> Option<QueueRead> {
         let size = |batches: &mut dyn Iterator<Item = &Batch>| batches.map(Batch::memory).sum::<usize>();
         let first = records.unread.range(self.cursor..).next().or(records.unread.first());
         let (from, target) = if let Some(from) = first.filter(|_| !self.is_reloading)
@@ -47,11 +47,11 @@ impl Cache {
             return None;
         };
         self.reads += 1;
-        Some(Read { number: self.reads, from, target })
+        Some(QueueRead { number: self.reads, from, target })
     }
 
     /// Ends a read, and returns whether its result is still valid.
-    pub fn end_read(&mut self, read: &Read) -> bool {
+    pub fn end_read(&mut self, read: &QueueRead) -> bool {
         match read.target {
             ReadTarget::Ahead => self.is_reading_ahead = false,
             ReadTarget::Records(_) => self.is_reloading = false,

@@ -5,7 +5,7 @@
 
 use super::limits::{RESPONSES_WAITING_MAX, STATE_BYTES_MAX, TOMBSTONES_AT_ONCE};
 use super::membership::Sessions;
-use super::record::{Item, ShareRecord, Store, Value};
+use super::record::{Item, ShareRecord, ShareStore, Value};
 use crate::machine::{
     Abort, EncodedRecord, Expiry, Integrity, Machine, Output, Outputs, State, TopicSummary,
 };
@@ -28,20 +28,20 @@ pub type ShareAnswer = Result<Response, Failure>;
 /// The coordinator of all share groups that map to one partition of `__share_group_state`.
 #[derive(Debug, Default)]
 pub struct ShareCoordinator {
-    store: Store,
+    store: ShareStore,
     /// The cluster's topics. Empty until they are first reported.
     topics: BTreeMap<String, TopicSummary>,
     /// The deleted topics whose progress may still be stored.
     deleted: BTreeSet<TopicId>,
     /// `Some` exactly while this replica leads.
-    leader: Option<Leader>,
+    leader: Option<ShareLeader>,
     /// `None` until the log has been loaded to its end once. Compaction that overtakes this replica afterwards may
     /// remove a tombstone for an item that the replica holds.
     integrity: Option<Integrity>,
 }
 
 #[derive(Debug, Default)]
-struct Leader {
+struct ShareLeader {
     sessions: Sessions,
     /// For each uncommitted record, oldest first, the record that reverts it.
     undo: VecDeque<ShareRecord>,
@@ -55,7 +55,7 @@ struct Leader {
 pub(super) struct Context<'a> {
     pub now: Monotonic,
     pub group: &'a str,
-    pub store: &'a mut Store,
+    pub store: &'a mut ShareStore,
     pub topics: &'a BTreeMap<String, TopicSummary>,
     pub sessions: &'a mut Sessions,
     undo: &'a mut VecDeque<ShareRecord>,
@@ -135,7 +135,7 @@ impl ShareCoordinator {
         group: &'a str,
         outputs: &'a mut Outputs<Self>,
     ) -> Option<Context<'a>> {
-        let Self { store, topics, leader: Some(Leader { sessions, undo, .. }), .. } = self else {
+        let Self { store, topics, leader: Some(ShareLeader { sessions, undo, .. }), .. } = self else {
             return None;
         };
         Some(Context { now: now.monotonic, group, store, topics, sessions, undo, outputs })
@@ -150,8 +150,10 @@ impl ShareCoordinator {
     }
 
     fn start_sessions(&mut self, now: Now) {
-        self.leader =
-            Some(Leader { sessions: Sessions::of(&self.store, now.monotonic), ..Leader::default() });
+        self.leader = Some(ShareLeader {
+            sessions: Sessions::of(&self.store, now.monotonic),
+            ..ShareLeader::default()
+        });
     }
 
     /// Deletes the progress in deleted topics, if this replica leads.
@@ -235,7 +237,7 @@ impl Machine for ShareCoordinator {
     }
 
     fn apply(&mut self, _: Now, _: &ShareRecord, outputs: &mut Outputs<Self>) {
-        let Some(Leader { undo, committed, waiting, .. }) = &mut self.leader else { return };
+        let Some(ShareLeader { undo, committed, waiting, .. }) = &mut self.leader else { return };
         undo.pop_front();
         *committed += 1;
         while let Some((_, request, answer)) = waiting.pop_front_if(|(needed, ..)| *needed <= *committed) {

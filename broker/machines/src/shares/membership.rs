@@ -3,7 +3,7 @@
 
 use super::coordinator::Context;
 use super::limits::{MEMBERS_MAX, NAME_BYTES_MAX, SUBSCRIPTION_TOPICS_MAX};
-use super::record::{Item, Store, Value};
+use super::record::{Item, ShareStore, Value};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
@@ -23,12 +23,12 @@ type MemberKey = (String, String);
 /// The sessions of all members, which only the leader keeps. Invariant: `timers` has one item for each session.
 #[derive(Debug, Default)]
 pub(super) struct Sessions {
-    sessions: BTreeMap<MemberKey, Session>,
+    sessions: BTreeMap<MemberKey, MemberSession>,
     timers: BTreeSet<(Monotonic, MemberKey)>,
 }
 
 #[derive(Debug)]
-struct Session {
+struct MemberSession {
     expires: Monotonic,
     /// The id and partition count of each topic that the member was last assigned, if this leader has assigned any.
     assigned: Option<Vec<(TopicId, i32)>>,
@@ -36,13 +36,13 @@ struct Session {
 
 impl Sessions {
     /// Starts a session for each stored member.
-    pub fn of(store: &Store, now: Monotonic) -> Self {
+    pub fn of(store: &ShareStore, now: Monotonic) -> Self {
         let mut sessions = Self::default();
         for group in store.groups.keys() {
             for (id, member) in store.members(group) {
                 sessions.insert(
                     (group.clone(), id.clone()),
-                    Session { expires: now + timeout(member), assigned: None },
+                    MemberSession { expires: now + timeout(member), assigned: None },
                 );
             }
         }
@@ -59,12 +59,12 @@ impl Sessions {
         Some(key)
     }
 
-    fn insert(&mut self, key: MemberKey, session: Session) {
+    fn insert(&mut self, key: MemberKey, session: MemberSession) {
         self.timers.insert((session.expires, key.clone()));
         self.sessions.insert(key, session);
     }
 
-    fn remove(&mut self, key: &MemberKey) -> Option<Session> {
+    fn remove(&mut self, key: &MemberKey) -> Option<MemberSession> {
         let session = self.sessions.remove(key)?;
         self.timers.remove(&(session.expires, key.clone()));
         Some(session)
@@ -126,7 +126,7 @@ impl Context<'_> {
         let assigned = Some(assignment.topics.iter().map(|topic| (topic.id(), topic.partitions)).collect());
         let key = (self.group.into(), id);
         let is_news = self.sessions.remove(&key).is_none_or(|session| session.assigned != assigned);
-        self.sessions.insert(key, Session { expires: self.now + timeout(&member), assigned });
+        self.sessions.insert(key, MemberSession { expires: self.now + timeout(&member), assigned });
         let awaits_topic = assignment.topics.len() < member.topics.len();
         let mut membership = Membership { member_epoch: epoch, awaits_topic, ..Membership::default() };
         if is_news || is_full_request {

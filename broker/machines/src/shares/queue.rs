@@ -18,8 +18,8 @@ mod acquire;
 mod types;
 
 pub use types::{
-    Acknowledgement, AcquireLimits, AcquiredRange, Acquisition, Batch, DeadLetter, Holder, QueueCounts, Read,
-    ReadResult, ReadTarget, RecordInfo, Task, Verdict, WriteNumber,
+    Acknowledgement, AcquireLimits, AcquiredRange, Acquisition, Batch, DeadLetter, Holder, QueueCounts,
+    QueueRead, ReadResult, ReadTarget, RecordInfo, Task, Verdict, WriteNumber,
 };
 
 use super::cache::Cache;
@@ -151,7 +151,7 @@ impl Queue {
         self.committed = self.started;
     }
 
-    pub fn read_finished(&mut self, read: &Read, result: ReadResult) {
+    pub fn read_finished(&mut self, read: &QueueRead, result: ReadResult) {
         if !self.cache.end_read(read) || self.wanted_until.is_none() {
             return;
         }

@@ -47,13 +47,13 @@ pub(super) enum Value {
 
 /// The items of all groups. Invariant: no inner map is empty.
 #[derive(Debug, Default, PartialEq)]
-pub(super) struct Store {
+pub(super) struct ShareStore {
     pub groups: BTreeMap<String, BTreeMap<Item, Value>>,
     /// An estimate of the memory in use.
     pub bytes: usize,
 }
 
-impl Store {
+impl ShareStore {
     /// Applies a record, and returns the record that reverts it.
     pub fn apply(&mut self, ShareRecord { group, item, value }: ShareRecord) -> ShareRecord {
         self.bytes += value.as_ref().map_or(0, Value::bytes);

@@ -9,7 +9,7 @@ use kafka_protocol::messages::*;
 use raftline_kafka::uuid::Uuid;
 use raftline_proto::batch::{BatchView, Builder, Codec, Header, next};
 use raftline_proto::time::Timestamp;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::UNIX_EPOCH;
 
 const ACCEPT: i8 = 1;
 const RELEASE: i8 = 2;
@@ -92,7 +92,7 @@ pub fn fetch(member: &str, topic: Uuid, epoch: i32) -> ShareFetchRequest {
         share_fetch_request::FetchTopic::default().with_topic_id(topic).with_partitions(vec![<_>::default()]);
     let request =
         ShareFetchRequest::default().with_group_id(Some(group())).with_member_id(Some(text(member)));
-    request.with_share_session_epoch(epoch).with_topics(vec![topic])
+    request.with_share_session_epoch(epoch).with_max_bytes(1 << 20).with_topics(vec![topic])
 }
 
 pub fn reset(offset: i64) -> AlterShareGroupOffsetsRequest {
@@ -219,7 +219,7 @@ async fn a_delayed_record_is_rejected_and_its_dead_letter_waits_for_the_topic() 
     ];
     assert_eq!(configure(&mut admin, &configs).await, None);
     let mut consumer = Consumer::join(&broker, "first", "t").await;
-    let now = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis();
+    let now = || UNIX_EPOCH.elapsed().unwrap().as_millis();
     let (due, mut delayed) = (now() + 300, Builder::new(Codec::Lz4));
     delayed
         .push(

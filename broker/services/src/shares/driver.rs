@@ -9,7 +9,7 @@ use futures_util::stream::FuturesUnordered;
 use raftline_executor::share_batches;
 use raftline_machines::machine::Expiry;
 use raftline_machines::shares::Queue;
-use raftline_machines::shares::queue::{DeadLetter, Read, ReadResult, ReadTarget, Task};
+use raftline_machines::shares::queue::{DeadLetter, QueueRead, ReadResult, ReadTarget, Task};
 use raftline_proto::ids::{GroupId, Offset};
 use raftline_proto::shares::reply::Response;
 use raftline_proto::shares::request::Operation;
@@ -18,13 +18,14 @@ use raftline_proto::time::Timestamp;
 use raftline_proto::transactions::Isolation;
 use raftline_shard::controller::group_configs::{ShareSettings, StartPosition};
 use raftline_shard::types::{FetchError, OffsetQuery, ServedBy};
+use raftline_storage::pages_lost;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// The result of a [`Task`].
 enum Completion {
-    Read(Read, ReadResult),
+    Read(QueueRead, ReadResult),
     Write(Result<(), Failure>),
     DeadLetters(Vec<DeadLetter>),
 }
@@ -169,13 +170,13 @@ impl ShareGroups {
     async fn read(
         &self,
         handle: &QueueHandle,
-        read: &Read,
+        read: &QueueRead,
         settings: &ShareSettings,
         bytes_max: usize,
     ) -> ReadResult {
         let wait = if read.target == ReadTarget::Ahead { SHARE_READ_WAIT } else { Duration::ZERO };
-        let began = Instant::now();
-        let batches =
+        let (began, lost_before) = (Instant::now(), pages_lost());
+        let mut batches =
             match self.fetch(handle.raft_group, read.from, settings.isolation, (bytes_max, wait)).await {
                 Ok(found) => share_batches::scan(found.batches, read, settings),
                 Err(FetchError::OffsetOutOfRange { start_offset, high_watermark, .. }) => {
@@ -183,6 +184,10 @@ impl ShareGroups {
                 }
                 Err(_) => Vec::new(),
             };
+        if pages_lost() != lost_before {
+            // A mapped page became unreadable, so zeros may have been copied.
+            batches.clear();
+        }
         if batches.is_empty() {
             tokio::time::sleep_until(began + SHARE_RETRY_PAUSE).await;
         }

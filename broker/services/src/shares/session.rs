@@ -34,6 +34,9 @@ struct SessionState {
     turn: usize,
 }
 
+/// The records or the error of one partition.
+pub type FetchResult = (Partition, Result<Acquisition, Failure>);
+
 /// Acknowledgements that are applied, but not durable yet.
 #[must_use]
 pub struct PendingAcknowledgement(Result<(Arc<QueueHandle>, WriteNumber, Instant), Failure>);
@@ -83,7 +86,7 @@ impl ShareSession {
         partitions: &[Partition],
         limits: AcquireLimits,
         wait: Duration,
-    ) -> Vec<(Partition, Result<Acquisition, Failure>)> {
+    ) -> Vec<FetchResult> {
         let clock = self.shares.links.clock;
         let mut deadline = clock.after(wait);
         let (unsent, mut results) = loop {
@@ -132,7 +135,7 @@ impl ShareSession {
         partitions: &[Partition],
         mut limits: AcquireLimits,
         deadline: Monotonic,
-    ) -> (Vec<Unsent>, Vec<(Partition, Result<Acquisition, Failure>)>) {
+    ) -> (Vec<Unsent>, Vec<FetchResult>) {
         let (mut unsent, mut failures, now) = (Vec::new(), Vec::new(), self.shares.links.clock.now());
         let first = self.state.lock().turn;
         for position in (first..first + partitions.len()).map(|position| position % partitions.len()) {

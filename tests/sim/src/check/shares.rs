@@ -24,7 +24,7 @@ pub(super) struct ShareSafety {
     /// The number of observations so far, which orders them.
     step: u64,
     pending: BTreeMap<RequestId, PendingRequest>,
-    records: BTreeMap<u64, History>,
+    records: BTreeMap<u64, RecordHistory>,
 }
 
 #[derive(Debug)]
@@ -37,7 +37,7 @@ struct PendingRequest {
 }
 
 #[derive(Debug, Default)]
-struct History {
+struct RecordHistory {
     /// The consumer and the time of each delivery, by its number.
     deliveries: BTreeMap<u16, (Holder, Monotonic)>,
     /// The time before which the record must not follow each released delivery.
@@ -92,7 +92,7 @@ impl ShareSafety {
     fn verdicts(&mut self, holder: Holder, all: &[Acknowledgement]) -> Vec<(u64, Verdict, Option<u16>)> {
         let offsets = all.iter().flat_map(|it| it.offsets.clone().map(|offset| (offset, it.verdict)));
         let verdict = |(offset, verdict)| {
-            let history: &mut History = self.records.entry(offset).or_default();
+            let history: &mut RecordHistory = self.records.entry(offset).or_default();
             let held = history
                 .deliveries
                 .last_key_value()
@@ -187,7 +187,7 @@ impl ShareSafety {
     }
 }
 
-impl History {
+impl RecordHistory {
     fn check_delays(&self, offset: u64) -> Result<(), String> {
         let is_early = |(number, due): (&u16, &Monotonic)| {
             self.deliveries.range(number + 1..).any(|(_, (_, at))| at < due)

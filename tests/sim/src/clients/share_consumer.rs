@@ -22,6 +22,7 @@ pub struct ShareCall {
     pub records_max: usize,
 }
 
+/// A worker with one request in flight. After any failure it starts a new session, and forgets its records.
 #[derive(Debug)]
 pub struct ShareConsumer {
     load: ShareLoad,
@@ -53,6 +54,8 @@ impl ShareConsumer {
         match self.deadline {
             Some(deadline) if around.now < deadline => return output.wake_at(deadline),
             Some(_) => self.start_session(around),
+            // This finds a new leader while other consumers still use the old one.
+            None if !around.faults_ended && around.rng.hit(Odds::percent(6)) => self.start_session(around),
             None => {}
         }
         let call = ShareCall {

@@ -8,7 +8,7 @@ use raftline_executor::share_batches::{Origin, dead_letters};
 use raftline_machines::machine::{Freshness, RuntimeConfig};
 use raftline_machines::runtime::RuntimeEvent;
 use raftline_machines::shares::limits::RUNTIME;
-use raftline_machines::shares::queue::{DeadLetter, Read};
+use raftline_machines::shares::queue::{DeadLetter, QueueRead};
 use raftline_machines::shares::{ShareAnswer, ShareCoordinator};
 use raftline_proto::batch::BatchHeader;
 use raftline_proto::ids::{GroupId, NodeId, PartitionIndex};
@@ -31,6 +31,7 @@ use crate::random::Odds;
 /// The process and the instance number of a queue.
 type QueueId = (Life, u64);
 
+/// A queue's request to another partition's leader.
 #[derive(Clone)]
 pub enum QueueCall {
     Coordinator(Operation),
@@ -46,7 +47,7 @@ pub struct QueueHop {
 
 /// The part of a broker that waits for the reply of a shard or of the coordinator.
 pub(super) enum ShareRelay {
-    Read(QueueId, Read),
+    Read(QueueId, QueueRead),
     Call(QueueHop),
 }
 

@@ -10,7 +10,7 @@ use raftline_executor::payload::OutReply;
 use raftline_executor::share_batches::scan;
 use raftline_machines::machine::Expiry;
 use raftline_machines::shares::queue::{
-    AcquireLimits, AcquiredRange, DeadLetter, Read, ReadResult, ReadTarget, Task, WriteNumber,
+    AcquireLimits, AcquiredRange, DeadLetter, QueueRead, ReadResult, ReadTarget, Task, WriteNumber,
 };
 use raftline_machines::shares::{Queue, ShareAnswer};
 use raftline_proto::ids::{GroupId, Offset, Term, TopicId};
@@ -66,7 +66,7 @@ pub enum QueueInput {
     Answer(u64, Option<ShareAnswer>),
     /// The number of dead letters that the attempt with this ticket has committed.
     DeadLetters(u64, usize),
-    Read(Read, OutReply),
+    Read(QueueRead, OutReply),
     Tick(Monotonic),
     /// The broker notices that it may have lost the partition's leadership.
     CheckLeadership,
@@ -175,7 +175,8 @@ impl World {
     /// Lets the process's queue notice a change of leadership, but only after a while.
     pub(super) fn supervise_queue(&mut self, life: Life) {
         if let Some(number) = self.hosted_queue(life).map(|hosted| hosted.number) {
-            let delay = self.rng.span(Duration::ZERO, Duration::from_millis(600));
+            // The delay is fixed for each queue, or the shortest of many delays would apply.
+            let delay = Duration::from_millis(number % 2000);
             self.send_to_queue((life, number), delay, QueueInput::CheckLeadership);
         }
     }
@@ -340,7 +341,7 @@ impl World {
         }
     }
 
-    fn read_for_queue(&mut self, (life, number): (Life, u64), read: Read, bytes_max: usize) {
+    fn read_for_queue(&mut self, (life, number): (Life, u64), read: QueueRead, bytes_max: usize) {
         let (Some(now), Some(ShareSource { group, isolation, .. })) =
             (self.clocks(life), self.share_source())
         else {

@@ -73,7 +73,7 @@ pub enum Verdict {
 #[derive(Clone, Debug, PartialEq)]
 pub enum Task {
     /// Reads the partition's log. The result goes to [`Queue::read_finished`](super::Queue::read_finished).
-    Read(Read),
+    Read(QueueRead),
     /// Sends progress to the coordinator, repeatedly until it is committed or the queue is fenced. Success goes to
     /// [`Queue::write_committed`](super::Queue::write_committed). A fenced queue must be dropped.
     Write(Write),
@@ -83,13 +83,13 @@ pub enum Task {
 
 /// A request for batches from the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Read {
+pub struct QueueRead {
     pub(in crate::shares) number: u64,
     pub from: u64,
     pub target: ReadTarget,
 }
 
-/// The records that a [`Read`] is for.
+/// The records that a [`QueueRead`] is for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReadTarget {
     /// All records from the given offset. The read should wait if there are none.
@@ -98,7 +98,7 @@ pub enum ReadTarget {
     Records(Vec<u64>),
 }
 
-/// The outcome of a [`Read`].
+/// The outcome of a [`QueueRead`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReadResult {
     /// Consecutive batches. Empty if the read failed or timed out, and the caller has paused.
@@ -122,7 +122,7 @@ impl Batch {
     /// Returns the approximate memory that the batch takes.
     #[must_use]
     pub fn memory(&self) -> usize {
-        self.bytes.len() + self.records.len() * size_of::<RecordInfo>()
+        size_of::<Self>() + self.bytes.len() + self.records.len() * size_of::<RecordInfo>()
     }
 }
 
