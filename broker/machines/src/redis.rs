@@ -49,7 +49,7 @@ use raftline_proto::time::{Monotonic, Now};
 use raftline_shard::topic_configs::regions::RegionMap;
 use raftline_shard::topic_configs::tables::quota_bytes;
 use raftline_shard::types::RequestId;
-use record::Update;
+use record::RegionUpdate;
 
 /// The result of an [`Operation`]. It is never `Ok(Outcome::Error)`, which exists for forwarding.
 pub type RegionAnswer = Result<Outcome, TableError>;
@@ -185,7 +185,7 @@ impl State for Region {
         let record = RegionRecord::decode(record)?;
         self.changes.push(&record);
         match record.0 {
-            Update::Change(change) => {
+            RegionUpdate::Change(change) => {
                 let before = self.db.store.bytes();
                 self.db.store.apply(&change);
                 if self.db.store.bytes() > before {
@@ -193,7 +193,7 @@ impl State for Region {
                     self.memory.check_replica()?;
                 }
             }
-            Update::Summary(summary) => {
+            RegionUpdate::Summary(summary) => {
                 let is_exact = summary.digest == self.digest();
                 self.integrity = if is_exact { Integrity::Exact } else { Integrity::Broken };
                 self.db.set_summary(summary);
@@ -263,12 +263,12 @@ impl Machine for Region {
     }
 
     fn is_summary(record: &RegionRecord) -> bool {
-        matches!(record.0, Update::Summary(_))
+        matches!(record.0, RegionUpdate::Summary(_))
     }
 
     fn apply(&mut self, _: Now, record: &RegionRecord, outputs: &mut RegionOutputs) {
         self.changes.push(record);
-        if let (Some(leader), Update::Summary(summary)) = (&mut self.leader, &record.0) {
+        if let (Some(leader), RegionUpdate::Summary(summary)) = (&mut self.leader, &record.0) {
             leader.commit(summary, outputs);
         }
     }

@@ -3,7 +3,7 @@
 
 use super::cell::{Cell, CollectionId};
 use super::limits::CHANGE_LIST_BYTES_MAX;
-use super::record::{RegionRecord, Update};
+use super::record::{RegionRecord, RegionUpdate};
 use alloc::collections::VecDeque;
 use core::ops::Range;
 
@@ -71,12 +71,12 @@ impl ChangeList {
     /// Adds the next committed record.
     pub fn push(&mut self, record: &RegionRecord) {
         match &record.0 {
-            Update::Summary(summary) if self.has_gap => {
+            RegionUpdate::Summary(summary) if self.has_gap => {
                 (self.sequence, self.has_gap) = (summary.sequence, false);
                 self.restart();
             }
-            Update::Summary(_) => {}
-            Update::Change(change) => {
+            RegionUpdate::Summary(_) => {}
+            RegionUpdate::Change(change) => {
                 self.sequence += 1;
                 if self.slots.as_ref().is_some_and(|it| it.contains(&change.collection.slot_of(&change.cell)))
                 {

@@ -39,7 +39,7 @@ pub struct CommandSpec {
     pub arity: i8,
     pub access: Access,
     pub key_spec: KeySpec,
-    pub(super) run: fn(Call<'_>) -> Done,
+    pub(super) run: fn(CommandCall<'_>) -> Done,
 }
 
 /// What a command does with the table, and so which permissions it needs.
@@ -72,7 +72,7 @@ pub enum KeySpec {
 }
 
 /// The input and output of a command's handler.
-pub(super) struct Call<'a> {
+pub(super) struct CommandCall<'a> {
     pub db: &'a mut Database,
     /// The command's name and its arguments.
     pub args: &'a [&'a [u8]],
@@ -82,12 +82,13 @@ pub(super) struct Call<'a> {
 type Done = Result<(), Failure>;
 
 /// The command that returns a stamp for each key. The connection keeps the stamps, and answers its client with `OK`.
-pub const WATCH: CommandSpec = spec("watch", -2, Access::Read, KeySpec::Every, |Call { db, args, out }| {
-    let stamp =
-        |name: &&[u8]| db.watches.watch(key_position(name), db.store.key(name).is_some()).to_le_bytes();
-    out.strings(args[1..].iter().map(stamp));
-    Ok(())
-});
+pub const WATCH: CommandSpec =
+    spec("watch", -2, Access::Read, KeySpec::Every, |CommandCall { db, args, out }| {
+        let stamp =
+            |name: &&[u8]| db.watches.watch(key_position(name), db.store.key(name).is_some()).to_le_bytes();
+        out.strings(args[1..].iter().map(stamp));
+        Ok(())
+    });
 
 /// The start of a transaction, whose arguments are the watched keys and their stamps.
 pub(super) const EXEC: CommandSpec =
@@ -95,7 +96,7 @@ pub(super) const EXEC: CommandSpec =
 
 /// The command that returns its argument as an encoded reply.
 pub(super) const REPLY: CommandSpec =
-    spec("reply", 2, Access::Read, KeySpec::None, |Call { args, out, .. }| {
+    spec("reply", 2, Access::Read, KeySpec::None, |CommandCall { args, out, .. }| {
         out.raw(args[1]);
         Ok(())
     });
@@ -162,7 +163,7 @@ const fn spec(
     arity: i8,
     access: Access,
     key_spec: KeySpec,
-    run: fn(Call<'_>) -> Done,
+    run: fn(CommandCall<'_>) -> Done,
 ) -> CommandSpec {
     CommandSpec { name, arity, access, key_spec, run }
 }

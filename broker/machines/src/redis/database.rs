@@ -2,8 +2,8 @@
 //! and is collected with its inverse until it is logged or undone.
 
 use super::cell::{Cell, CollectionId, KeyInfo, Kind, hash};
-use super::record::{Cause, Change, Summary};
-use super::store::{Collection, Store};
+use super::record::{Cause, CellChange, RegionSummary};
+use super::store::{Collection, RegionStore};
 use super::watches::Watches;
 use crate::tables::limits::CHANGE_BYTES_MAX;
 use alloc::borrow::Cow;
@@ -19,13 +19,13 @@ pub(super) const WRONG_TYPE: Failure =
 
 pub(super) const CHANGE_TOO_LARGE: Failure = Cow::Borrowed(
     "ERR nothing was changed, because one command or transaction may write at most 10 MiB, counting 100 bytes extra \
-     for each key or element. Change fewer elements at a time",
+     for each key or element. CellChange fewer elements at a time",
 );
 
 /// A store with its changes that have not been logged yet.
 #[derive(Debug, Default)]
 pub(super) struct Database {
-    pub store: Store,
+    pub store: RegionStore,
     pub watches: Watches,
     /// The wall clock during the current request, in milliseconds since 1970.
     pub now: i64,
@@ -34,7 +34,7 @@ pub(super) struct Database {
     random: u64,
     pending: ChangeSet,
     /// The summary before the pending changes.
-    sealed: Summary,
+    sealed: RegionSummary,
     /// The cost of the pending changes before the current step.
     step_start: u64,
 }
@@ -42,12 +42,12 @@ pub(super) struct Database {
 /// Changes that are logged in one batch.
 #[derive(Debug, Default)]
 pub(super) struct ChangeSet {
-    pub changes: Vec<Change>,
+    pub changes: Vec<CellChange>,
     /// The inverse of each change.
-    pub inverses: Vec<Change>,
+    pub inverses: Vec<CellChange>,
     pub cost: u64,
     /// The summary after the changes.
-    pub summary: Summary,
+    pub summary: RegionSummary,
     /// Whether the changes affect keys without naming them, as a flush does.
     pub affects_all_keys: bool,
 }
@@ -56,7 +56,7 @@ pub(super) struct ChangeSet {
 pub(super) struct Savepoint {
     changes: usize,
     cost: u64,
-    summary: Summary,
+    summary: RegionSummary,
 }
 
 /// A collection that a command changes. Its key is created with the first element, and deleted with the last.
@@ -114,7 +114,7 @@ impl Database {
         };
         let cell =
             Cell::new(id.position_of(name).expect("list items are named by position"), name, [payload, &[]]);
-        Ok(!self.change_within_limit(Change::write(id, cell, Cause::ElementOf(key)))?)
+        Ok(!self.change_within_limit(CellChange::write(id, cell, Cause::ElementOf(key)))?)
     }
 
     /// Deletes an element, and returns true if it existed.
@@ -125,7 +125,7 @@ impl Database {
             return Ok(false);
         };
         let is_last = cells.len() == 1;
-        self.change_within_limit(Change::deletion(id, cell.clone(), Cause::ElementOf(key)))?;
+        self.change_within_limit(CellChange::deletion(id, cell.clone(), Cause::ElementOf(key)))?;
         if is_last {
             open.key = None;
             self.delete(open.name)?;
@@ -157,23 +157,27 @@ impl Database {
         if info.expires_at.is_some_and(|at| at <= self.now.max(0)) && is_new_time() {
             return self.delete(name).map(drop);
         }
-        self.change_within_limit(Change::write(CollectionId::KEYS, Cell::key(name, info, value), Cause::Key))
-            .map(drop)
+        self.change_within_limit(CellChange::write(
+            CollectionId::KEYS,
+            Cell::key(name, info, value),
+            Cause::Key,
+        ))
+        .map(drop)
     }
 
     /// Deletes a key, and returns true if it existed.
     pub fn delete(&mut self, name: &[u8]) -> Result<bool, Failure> {
         let Some(key) = self.store.key(name).cloned() else { return Ok(false) };
-        self.change_within_limit(Change::deletion(CollectionId::KEYS, key, Cause::Key))
+        self.change_within_limit(CellChange::deletion(CollectionId::KEYS, key, Cause::Key))
     }
 
     /// Applies a change, and returns true if its cell existed.
-    pub fn change(&mut self, change: Change) -> bool {
+    pub fn change(&mut self, change: CellChange) -> bool {
         let old = self.store.apply(&change);
         let existed = old.is_some();
         self.pending.inverses.push(match old {
-            Some(old) => Change::write(change.collection, old, Cause::Garbage),
-            None => Change::deletion(change.collection, change.cell.clone(), Cause::Garbage),
+            Some(old) => CellChange::write(change.collection, old, Cause::Garbage),
+            None => CellChange::deletion(change.collection, change.cell.clone(), Cause::Garbage),
         });
         self.pending.cost += change.cost();
         self.pending.changes.push(change);
@@ -217,7 +221,7 @@ impl Database {
 
     /// Fails the transactions that watch a key which has changed since the savepoint.
     pub fn notify_watches(&mut self, since: &Savepoint) {
-        let keys = self.pending.changes[since.changes..].iter().filter_map(Change::key);
+        let keys = self.pending.changes[since.changes..].iter().filter_map(CellChange::key);
         keys.for_each(|key| self.watches.touch(key.position));
         if self.store.summary.epoch != since.summary.epoch {
             self.watches.touch_existing();
@@ -239,12 +243,12 @@ impl Database {
     }
 
     /// Sets the summary to one from the log.
-    pub fn set_summary(&mut self, summary: Summary) {
+    pub fn set_summary(&mut self, summary: RegionSummary) {
         self.store.summary = summary.clone();
         self.sealed = summary;
     }
 
-    fn change_within_limit(&mut self, change: Change) -> Result<bool, Failure> {
+    fn change_within_limit(&mut self, change: CellChange) -> Result<bool, Failure> {
         if self.pending.cost - self.step_start + change.cost() > CHANGE_BYTES_MAX {
             return Err(CHANGE_TOO_LARGE);
         }
@@ -259,7 +263,7 @@ impl Database {
             KeyInfo { collection: Some(id), expires_at: None, epoch: self.store.summary.epoch },
             &[],
         );
-        self.change_within_limit(Change::write(CollectionId::KEYS, key.clone(), Cause::Key))?;
+        self.change_within_limit(CellChange::write(CollectionId::KEYS, key.clone(), Cause::Key))?;
         Ok((key, id))
     }
 }

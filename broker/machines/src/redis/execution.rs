@@ -3,7 +3,7 @@
 //! A transaction is encoded as [`transaction_start`], its commands, and [`TRANSACTION_END`].
 
 use super::cell::{key_position, slot_of_cursor};
-use super::commands::{self, Access, Call, CommandSpec, KeySpec};
+use super::commands::{self, Access, CommandCall, CommandSpec, KeySpec};
 use super::database::{CHANGE_TOO_LARGE, Failure};
 use super::limits::{REPLY_BYTES_MAX, REQUEST_OUTPUT_BYTES};
 use super::{Region, slots_message};
@@ -128,7 +128,7 @@ impl Region {
     }
 
     fn run_command(&mut self, (command, args): Invocation<'_>, out: &mut ReplyWriter) -> Result<(), Failure> {
-        (command.run)(Call { db: &mut self.db, args, out })
+        (command.run)(CommandCall { db: &mut self.db, args, out })
     }
 
     /// Runs the commands of a transaction. As in Redis, an error of one command does not affect the others.

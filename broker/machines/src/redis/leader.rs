@@ -1,7 +1,7 @@
 //! Tracks the leader's uncommitted changes, and holds each answer back until the changes that it shows have committed.
 
 use super::database::{ChangeSet, Database};
-use super::record::{Change, RegionRecord, Summary, Update};
+use super::record::{CellChange, RegionRecord, RegionSummary, RegionUpdate};
 use super::{RegionAnswer, RegionOutputs};
 use crate::machine::{Abort, Output};
 use crate::tables::TableError;
@@ -21,7 +21,7 @@ pub(super) struct RegionLeader {
     pub flush_cursor: u64,
     /// The time of the last page of a split's copy, and the sequence number up to which it had the changes.
     pub exported: Option<(Monotonic, u64)>,
-    committed: Summary,
+    committed: RegionSummary,
     /// The number of the last change set that has committed or was dropped.
     settled: u64,
     planned: VecDeque<PlannedSet>,
@@ -37,7 +37,7 @@ pub(super) struct RegionLeader {
 
 #[derive(Debug)]
 struct PlannedSet {
-    inverses: Vec<Change>,
+    inverses: Vec<CellChange>,
     cost: u64,
     /// The answers to send when the set commits.
     held: Vec<(RequestId, RegionAnswer, Proof)>,
@@ -55,7 +55,7 @@ pub(super) enum Proof {
 }
 
 impl RegionLeader {
-    pub fn new(committed: Summary) -> Self {
+    pub fn new(committed: RegionSummary) -> Self {
         Self {
             upkeep_at: None,
             flush_cursor: 0,
@@ -71,7 +71,7 @@ impl RegionLeader {
         }
     }
 
-    pub const fn committed(&self) -> &Summary {
+    pub const fn committed(&self) -> &RegionSummary {
         &self.committed
     }
 
@@ -98,12 +98,17 @@ impl RegionLeader {
         let number = self.last_planned();
         changes
             .iter()
-            .filter_map(Change::key)
+            .filter_map(CellChange::key)
             .for_each(|key| self.last_changes[key_hash(key.position)] = number);
         if affects_all_keys {
             self.last_global_change = number;
         }
-        changes.into_iter().map(Update::Change).chain([Update::Summary(summary)]).map(RegionRecord).collect()
+        changes
+            .into_iter()
+            .map(RegionUpdate::Change)
+            .chain([RegionUpdate::Summary(summary)])
+            .map(RegionRecord)
+            .collect()
     }
 
     /// Sends the current request's answer, at once or after the commit that it depends on.
@@ -127,7 +132,7 @@ impl RegionLeader {
     }
 
     /// Completes the oldest change set.
-    pub fn commit(&mut self, summary: &Summary, outputs: &mut RegionOutputs) {
+    pub fn commit(&mut self, summary: &RegionSummary, outputs: &mut RegionOutputs) {
         let Some(PlannedSet { cost, held, .. }) = self.planned.pop_front() else { return };
         self.committed.clone_from(summary);
         self.settled += 1;

@@ -15,18 +15,18 @@ use raftline_proto::resp::slots::SLOTS;
 
 /// One change to a region's state.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RegionRecord(pub(super) Update);
+pub struct RegionRecord(pub(super) RegionUpdate);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Update {
-    Change(Change),
+pub(super) enum RegionUpdate {
+    Change(CellChange),
     /// The changes so far are complete. Every batch ends with this record.
-    Summary(Summary),
+    Summary(RegionSummary),
 }
 
 /// The write or deletion of a cell.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Change {
+pub(super) struct CellChange {
     pub collection: CollectionId,
     /// Only the position and the name matter in a deletion.
     pub cell: Cell,
@@ -49,7 +49,7 @@ pub(super) enum Cause {
 
 /// The state of a region besides its cells.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Summary {
+pub(super) struct RegionSummary {
     /// The slots that the region serves. `None` before it has any.
     pub slots: Option<Range<u16>>,
     /// The progress of the split that is filling this region.
@@ -64,7 +64,7 @@ pub(super) struct Summary {
     pub digest: u64,
 }
 
-impl Change {
+impl CellChange {
     pub const fn write(collection: CollectionId, cell: Cell, cause: Cause) -> Self {
         Self { collection, cell, is_deletion: false, cause }
     }
@@ -103,8 +103,8 @@ type RecordHeaders = Vec<(&'static str, Vec<u8>)>;
 impl RegionRecord {
     pub(super) fn encode(&self) -> EncodedRecord {
         match &self.0 {
-            Update::Change(change) => encode_change(change),
-            Update::Summary(Summary { slots, cursor, epoch, collections, sequence, digest }) => {
+            RegionUpdate::Change(change) => encode_change(change),
+            RegionUpdate::Summary(RegionSummary { slots, cursor, epoch, collections, sequence, digest }) => {
                 let (slots, cursor) = (slots.clone().unwrap_or(0..0), cursor.unwrap_or_default());
                 let values = [
                     slots.start.into(),
@@ -143,7 +143,7 @@ const SUMMARY_HEADERS: [&str; 9] = [
     "copy_position",
 ];
 
-fn encode_change(Change { collection, cell, is_deletion, cause }: &Change) -> EncodedRecord {
+fn encode_change(CellChange { collection, cell, is_deletion, cause }: &CellChange) -> EncodedRecord {
     let (name, mut headers) = (cell.name(), vec![]);
     let (key, value) = if let Some(kind) = collection.kind() {
         let prefix = format!("{}/{}/", kind.name(), collection.0);
@@ -167,10 +167,10 @@ fn encode_change(Change { collection, cell, is_deletion, cause }: &Change) -> En
     EncodedRecord { key, value: value.map(<[u8]>::to_vec), headers }
 }
 
-fn decode(record: &Record<'_>) -> Option<Update> {
+fn decode(record: &Record<'_>) -> Option<RegionUpdate> {
     let key = record.key?;
     if key == SUMMARY {
-        return decode_summary(record).map(Update::Summary);
+        return decode_summary(record).map(RegionUpdate::Summary);
     }
     let (collection, name) = match (key.strip_prefix(ESCAPED), key.strip_prefix(RESERVED)) {
         (Some(name), _) => (CollectionId::KEYS, name),
@@ -190,17 +190,22 @@ fn decode(record: &Record<'_>) -> Option<Update> {
         }
         payload => Cell::checked(collection, name, payload)?,
     };
-    Some(Update::Change(Change { collection, cell, is_deletion: record.value.is_none(), cause: Cause::Key }))
+    Some(RegionUpdate::Change(CellChange {
+        collection,
+        cell,
+        is_deletion: record.value.is_none(),
+        cause: Cause::Key,
+    }))
 }
 
-fn decode_summary(record: &Record<'_>) -> Option<Summary> {
+fn decode_summary(record: &Record<'_>) -> Option<RegionSummary> {
     let [from, up_to, epoch, collections, sequence, digest, copied, collection, position] =
         numbers(record, SUMMARY_HEADERS)?;
     let slots = u16::try_from(from).ok()?..u16::try_from(up_to).ok().filter(|end| *end <= SLOTS)?;
     // A copy never starts at slot 0, so its cursor is never all zeros.
     let cursor =
         Some(Cursor { sequence: copied, collection, position }).filter(|it| *it != Cursor::default());
-    Some(Summary {
+    Some(RegionSummary {
         slots: (!slots.is_empty()).then_some(slots),
         cursor,
         epoch,

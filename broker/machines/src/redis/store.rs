@@ -1,7 +1,7 @@
 //! A region's cells in memory, with the indexes and totals that are derived from them.
 
 use super::cell::{Cell, CollectionId, Kind, element_position, first_position, key_position, score_position};
-use super::record::{Change, Summary};
+use super::record::{CellChange, RegionSummary};
 use super::sorted_cells::SortedCells;
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::ops::Range;
@@ -9,8 +9,8 @@ use core::ops::Range;
 /// All cells of a region. Besides the data that clients see, it holds garbage until the leader has deleted it: flushed
 /// keys, elements without a key (*orphans*), and the cells of slots that another region now owns (*foreign* cells).
 #[derive(Debug, Default)]
-pub(super) struct Store {
-    pub summary: Summary,
+pub(super) struct RegionStore {
+    pub summary: RegionSummary,
     keys: SortedCells,
     /// The keys that expire, sorted by that time.
     expiries: SortedCells,
@@ -51,7 +51,7 @@ impl Collection {
     }
 }
 
-impl Store {
+impl RegionStore {
     /// Returns a key's cell, unless it was flushed.
     pub fn key(&self, name: &[u8]) -> Option<&Cell> {
         self.keys.get(key_position(name), name).filter(|key| self.is_current(key))
@@ -155,7 +155,7 @@ impl Store {
     }
 
     /// Writes or deletes a cell, and returns the cell that was there.
-    pub fn apply(&mut self, change: &Change) -> Option<Cell> {
+    pub fn apply(&mut self, change: &CellChange) -> Option<Cell> {
         let (id, cell) = (change.collection, &change.cell);
         let cells = match id {
             CollectionId::KEYS => &mut self.keys,

@@ -6,7 +6,7 @@
 
 use super::cell::{Cell, CollectionId, first_position};
 use super::limits::{COPY_BACKLOG_BYTES_MAX, COPY_IDLE};
-use super::record::{Cause, Change};
+use super::record::{Cause, CellChange};
 use super::{Region, slots_message};
 use crate::tables::TableError;
 use alloc::collections::BTreeSet;
@@ -118,7 +118,7 @@ impl Region {
         let change = |cell: &page::Cell| {
             let (collection, payload) = (CollectionId(cell.collection), cell.payload.as_deref());
             let cell = Cell::checked(collection, &cell.name, payload)?;
-            Some(Change { collection, cell, is_deletion: payload.is_none(), cause: Cause::Split })
+            Some(CellChange { collection, cell, is_deletion: payload.is_none(), cause: Cause::Split })
         };
         for change in page.cells.iter().map(change).collect::<Option<Vec<_>>>()? {
             self.db.change(change);

@@ -3,7 +3,7 @@
 use super::Region;
 use super::cell::{Cell, CollectionId};
 use super::limits::{REQUEST_OUTPUT_BYTES, UPKEEP_CELLS_MAX, UPKEEP_PAUSE, UPKEEP_RETRY};
-use super::record::{Cause, Change};
+use super::record::{Cause, CellChange};
 use alloc::vec::Vec;
 use core::time::Duration;
 use raftline_proto::resp::slots::SLOTS;
@@ -94,7 +94,7 @@ impl Region {
             return true;
         }
         let savepoint = self.db.savepoint();
-        let deletions = keys.into_iter().map(|key| Change::deletion(CollectionId::KEYS, key, Cause::Key));
+        let deletions = keys.into_iter().map(|key| CellChange::deletion(CollectionId::KEYS, key, Cause::Key));
         let is_complete = self.delete_some(deletions.collect());
         self.db.notify_watches(&savepoint);
         // A very long key leaves no space in the batch for a command.
@@ -126,7 +126,7 @@ impl Region {
     }
 
     /// Applies deletions until the batch is full. Returns true if all were applied.
-    fn delete_some(&mut self, deletions: Vec<Change>) -> bool {
+    fn delete_some(&mut self, deletions: Vec<CellChange>) -> bool {
         deletions.into_iter().all(|deletion| {
             let has_space = self.db.pending_cost() < REQUEST_OUTPUT_BYTES as u64;
             if has_space {
@@ -137,6 +137,9 @@ impl Region {
     }
 }
 
-fn deletions<'a>(cells: impl Iterator<Item = (CollectionId, &'a Cell)>, cause: &Cause) -> Vec<Change> {
-    cells.take(UPKEEP_CELLS_MAX).map(|(id, cell)| Change::deletion(id, cell.clone(), cause.clone())).collect()
+fn deletions<'a>(cells: impl Iterator<Item = (CollectionId, &'a Cell)>, cause: &Cause) -> Vec<CellChange> {
+    cells
+        .take(UPKEEP_CELLS_MAX)
+        .map(|(id, cell)| CellChange::deletion(id, cell.clone(), cause.clone()))
+        .collect()
 }

@@ -2,17 +2,17 @@
 
 use super::arguments::{SYNTAX, integer, is};
 use super::strings::{overwritten, substring};
-use super::{Call, Done};
+use super::{CommandCall, Done};
 use crate::redis::database::Failure;
 use raftline_proto::resp::parse_integer;
 
-pub(super) fn get(Call { db, args, out }: Call<'_>) -> Done {
+pub(super) fn get(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     let (index, mask) = bit(args[2])?;
     out.flag(db.string(args[1])?.and_then(|value| value.get(index)).is_some_and(|byte| byte & mask != 0));
     Ok(())
 }
 
-pub(super) fn set(Call { db, args, out }: Call<'_>) -> Done {
+pub(super) fn set(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     let (index, mask) = bit(args[2])?;
     let new_bit = match args[3] {
         b"0" => 0,
@@ -28,7 +28,7 @@ pub(super) fn set(Call { db, args, out }: Call<'_>) -> Done {
     db.update_string(args[1], &overwritten(old, index, &[byte & !mask | new_bit])?)
 }
 
-pub(super) fn count(Call { db, args, out }: Call<'_>) -> Done {
+pub(super) fn count(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     let (first, last, unit_bits) = match args[2..] {
         [] => (0, -1, 8),
         [first] => (integer(first)?, -1, 8),

@@ -1,22 +1,22 @@
 //! The commands and replies that several types of collection share.
 
-use super::{Call, Done};
+use super::{CommandCall, Done};
 use crate::redis::cell::{Cell, Kind, sort_by_name};
 use crate::redis::limits::SMALL_COLLECTION_MAX;
 use alloc::vec::Vec;
 use raftline_proto::resp::reply::ReplyWriter;
 
-pub(super) fn count(Call { db, args, out }: Call<'_>, kind: Kind) -> Done {
+pub(super) fn count(CommandCall { db, args, out }: CommandCall<'_>, kind: Kind) -> Done {
     out.count(db.read(args[1], kind)?.len());
     Ok(())
 }
 
-pub(super) fn contains(Call { db, args, out }: Call<'_>, kind: Kind) -> Done {
+pub(super) fn contains(CommandCall { db, args, out }: CommandCall<'_>, kind: Kind) -> Done {
     out.flag(db.read(args[1], kind)?.get(args[2]).is_some());
     Ok(())
 }
 
-pub(super) fn remove(Call { db, args, out }: Call<'_>, kind: Kind) -> Done {
+pub(super) fn remove(CommandCall { db, args, out }: CommandCall<'_>, kind: Kind) -> Done {
     let mut collection = db.open(args[1], kind)?;
     let removed = args[2..].iter().map(|name| db.remove(&mut collection, name).map(usize::from));
     out.count(removed.sum::<Result<_, _>>()?);

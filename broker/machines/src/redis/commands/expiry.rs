@@ -1,7 +1,7 @@
 //! The commands that read and change a key's time to live. The log gets a point in time, not a duration.
 
 use super::arguments::{command_name, integer, is, shown};
-use super::{Call, Done};
+use super::{CommandCall, Done};
 use crate::redis::cell::KeyInfo;
 use crate::redis::database::Failure;
 use alloc::format;
@@ -48,14 +48,14 @@ impl TimeUnit {
     }
 }
 
-pub(super) fn get(Call { db, args, out }: Call<'_>, unit: TimeUnit) -> Done {
+pub(super) fn get(CommandCall { db, args, out }: CommandCall<'_>, unit: TimeUnit) -> Done {
     let (millis, origin) = unit.scale(db.now);
     let rounded = |at: i64| at.saturating_sub(origin).max(0).saturating_add(millis / 2) / millis;
     out.integer(db.store.key(args[1]).map_or(-2, |key| key.info().expires_at.map_or(-1, rounded)));
     Ok(())
 }
 
-pub(super) fn set(Call { db, args, out }: Call<'_>, unit: TimeUnit) -> Done {
+pub(super) fn set(CommandCall { db, args, out }: CommandCall<'_>, unit: TimeUnit) -> Done {
     const OPTIONS: [&str; 4] = ["nx", "xx", "gt", "lt"];
     if let Some(unknown) = args[3..].iter().find(|word| !OPTIONS.iter().any(|option| is(word, option))) {
         return Err(format!("ERR Unsupported option {}", shown(unknown)).into());
@@ -77,7 +77,7 @@ pub(super) fn set(Call { db, args, out }: Call<'_>, unit: TimeUnit) -> Done {
     key.map_or(Ok(()), |key| db.set_key(args[1], KeyInfo { expires_at: Some(at), ..key.info() }, key.value()))
 }
 
-pub(super) fn persist(Call { db, args, out }: Call<'_>) -> Done {
+pub(super) fn persist(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     let key = db.store.key(args[1]).filter(|key| key.info().expires_at.is_some()).cloned();
     out.flag(key.is_some());
     key.map_or(Ok(()), |key| db.set_key(args[1], KeyInfo { expires_at: None, ..key.info() }, key.value()))

@@ -2,23 +2,23 @@
 
 use super::arguments::pairs;
 use super::elements::listed;
-use super::{Call, Done};
+use super::{CommandCall, Done};
 use crate::redis::cell::{Cell, Kind};
 use crate::redis::database::{Database, Failure};
 
-pub(super) fn get(Call { db, args, out }: Call<'_>) -> Done {
+pub(super) fn get(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     out.optional(db.read(args[1], Kind::Hash)?.get(args[2]).map(Cell::payload));
     Ok(())
 }
 
-pub(super) fn get_many(Call { db, args, out }: Call<'_>) -> Done {
+pub(super) fn get_many(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     let hash = db.read(args[1], Kind::Hash)?;
     out.array(args.len() - 2);
     args[2..].iter().for_each(|field| out.optional(hash.get(field).map(Cell::payload)));
     Ok(())
 }
 
-pub(super) fn get_all(Call { db, args, out }: Call<'_>) -> Done {
+pub(super) fn get_all(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     let fields = listed(db.read(args[1], Kind::Hash)?.elements.iter());
     out.map(fields.len());
     fields.iter().flat_map(|field| [field.name(), field.payload()]).for_each(|part| out.bulk(part));
@@ -26,27 +26,27 @@ pub(super) fn get_all(Call { db, args, out }: Call<'_>) -> Done {
 }
 
 /// Returns the same part of every field.
-pub(super) fn list(Call { db, args, out }: Call<'_>, part: fn(&Cell) -> &[u8]) -> Done {
+pub(super) fn list(CommandCall { db, args, out }: CommandCall<'_>, part: fn(&Cell) -> &[u8]) -> Done {
     out.strings(listed(db.read(args[1], Kind::Hash)?.elements.iter()).into_iter().map(part));
     Ok(())
 }
 
-pub(super) fn value_length(Call { db, args, out }: Call<'_>) -> Done {
+pub(super) fn value_length(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     out.count(db.read(args[1], Kind::Hash)?.get(args[2]).map_or(0, |field| field.payload().len()));
     Ok(())
 }
 
-pub(super) fn set(Call { db, args, out }: Call<'_>) -> Done {
+pub(super) fn set(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     out.count(put_fields(db, args)?);
     Ok(())
 }
 
-pub(super) fn set_many(Call { db, args, out }: Call<'_>) -> Done {
+pub(super) fn set_many(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     out.ok();
     put_fields(db, args).map(drop)
 }
 
-pub(super) fn set_if_absent(Call { db, args, out }: Call<'_>) -> Done {
+pub(super) fn set_if_absent(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     out.flag(db.read(args[1], Kind::Hash)?.get(args[2]).is_none() && put_fields(db, args)? > 0);
     Ok(())
 }

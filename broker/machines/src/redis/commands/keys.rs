@@ -1,23 +1,23 @@
 //! The commands for keys of any type.
 
 use super::arguments::{NO_SUCH_KEY, SYNTAX, integer, is};
-use super::{Call, Done};
+use super::{CommandCall, Done};
 use crate::redis::cell::{Cell, CollectionId, KeyInfo, Kind};
 use crate::redis::database::Database;
 use alloc::vec::Vec;
 
-pub(super) fn exists(Call { db, args, out }: Call<'_>) -> Done {
+pub(super) fn exists(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     out.count(args[1..].iter().filter(|name| db.store.key(name).is_some()).count());
     Ok(())
 }
 
-pub(super) fn type_name(Call { db, args, out }: Call<'_>) -> Done {
+pub(super) fn type_name(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     out.status(db.store.key(args[1]).map_or("none", |key| key.info().type_name()));
     Ok(())
 }
 
 /// Implements `MEMORY USAGE`, which returns the bytes that a key counts against the quota.
-pub(super) fn memory(Call { db, args, out }: Call<'_>) -> Done {
+pub(super) fn memory(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     let elements =
         |key: &Cell| db.store.collection(key.info().collection).elements.iter().map(Cell::cost).sum::<u64>();
     match db.store.key(args[2]) {
@@ -31,7 +31,7 @@ pub(super) fn memory(Call { db, args, out }: Call<'_>) -> Done {
 }
 
 /// Implements `OBJECT ENCODING` and `OBJECT REFCOUNT`. Each type reports Redis' encoding for large values.
-pub(super) fn object(Call { db, args, out }: Call<'_>) -> Done {
+pub(super) fn object(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     match db.store.key(args[2]).map(|key| key.info().collection.and_then(CollectionId::kind)) {
         _ if !is(args[1], "encoding") && !is(args[1], "refcount") => {
             return Err(
@@ -48,25 +48,25 @@ pub(super) fn object(Call { db, args, out }: Call<'_>) -> Done {
     Ok(())
 }
 
-pub(super) fn delete(Call { db, args, out }: Call<'_>) -> Done {
+pub(super) fn delete(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     out.count(args[1..].iter().map(|name| db.delete(name).map(usize::from)).sum::<Result<_, _>>()?);
     Ok(())
 }
 
-pub(super) fn rename(Call { db, args, out }: Call<'_>) -> Done {
+pub(super) fn rename(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     let key = db.store.key(args[1]).ok_or(NO_SUCH_KEY)?.clone();
     out.ok();
     if args[1] == args[2] { Ok(()) } else { move_key(db, &key, args[2]) }
 }
 
-pub(super) fn rename_if_absent(Call { db, args, out }: Call<'_>) -> Done {
+pub(super) fn rename_if_absent(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     let key = db.store.key(args[1]).ok_or(NO_SUCH_KEY)?.clone();
     let is_absent = db.store.key(args[2]).is_none();
     out.flag(is_absent);
     if is_absent { move_key(db, &key, args[2]) } else { Ok(()) }
 }
 
-pub(super) fn copy(Call { db, args, out }: Call<'_>) -> Done {
+pub(super) fn copy(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     let (target, mut options, mut replaces) = (args[2], args[3..].iter(), false);
     while let Some(word) = options.next() {
         if is(word, "replace") {

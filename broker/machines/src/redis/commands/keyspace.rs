@@ -6,7 +6,7 @@
 use super::arguments::{SYNTAX, integer, is, magnitude, shown};
 use super::elements::listed;
 use super::glob::matches;
-use super::{Call, Done};
+use super::{CommandCall, Done};
 use crate::redis::cell::{Cell, CollectionId, Kind, first_position};
 use crate::redis::database::Failure;
 use crate::redis::limits::{PATTERN_BYTES_MAX, SCAN_COUNT_MAX, SMALL_COLLECTION_MAX};
@@ -16,13 +16,13 @@ use alloc::vec::Vec;
 use raftline_proto::resp::reply::ReplyWriter;
 use raftline_proto::resp::slots::SLOTS;
 
-pub(super) fn size(Call { db, out, .. }: Call<'_>) -> Done {
+pub(super) fn size(CommandCall { db, out, .. }: CommandCall<'_>) -> Done {
     out.count(db.store.key_count());
     Ok(())
 }
 
 /// Starts a new epoch, which hides all keys at once. The leader deletes them afterwards.
-pub(super) fn flush(Call { db, args, out }: Call<'_>) -> Done {
+pub(super) fn flush(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     if args.len() > 2 || args.get(1).is_some_and(|mode| !is(mode, "sync") && !is(mode, "async")) {
         return Err(SYNTAX);
     }
@@ -31,7 +31,7 @@ pub(super) fn flush(Call { db, args, out }: Call<'_>) -> Done {
     Ok(())
 }
 
-pub(super) fn keys(Call { db, args, out }: Call<'_>) -> Done {
+pub(super) fn keys(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     let (store, pattern) = (&db.store, checked_pattern(args[1])?);
     let keys =
         store.keys_of(&store.owned(), 0).filter(|key| store.is_current(key) && matches(pattern, key.name()));
@@ -39,7 +39,7 @@ pub(super) fn keys(Call { db, args, out }: Call<'_>) -> Done {
     Ok(())
 }
 
-pub(super) fn random_key(Call { db, out, .. }: Call<'_>) -> Done {
+pub(super) fn random_key(CommandCall { db, out, .. }: CommandCall<'_>) -> Done {
     let rank = db.random_below(db.store.cells(CollectionId::KEYS).len().max(1));
     let (store, owned) = (&db.store, db.store.owned());
     let start = store.cells(CollectionId::KEYS).nth(rank).map_or(0, |key| key.position);
@@ -48,7 +48,7 @@ pub(super) fn random_key(Call { db, out, .. }: Call<'_>) -> Done {
     Ok(())
 }
 
-pub(super) fn scan(Call { db, args, out }: Call<'_>) -> Done {
+pub(super) fn scan(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     let (cursor, options) = (parse_cursor(args[1])?, ScanOptions::parse(&args[2..], None)?);
     let (store, owned) = (&db.store, db.store.owned());
     let (mut keys, next) = page(store.keys_of(&owned, cursor), options.count);
@@ -60,7 +60,7 @@ pub(super) fn scan(Call { db, args, out }: Call<'_>) -> Done {
     Ok(())
 }
 
-pub(super) fn scan_elements(Call { db, args, out }: Call<'_>, kind: Kind) -> Done {
+pub(super) fn scan_elements(CommandCall { db, args, out }: CommandCall<'_>, kind: Kind) -> Done {
     let (cursor, collection) = (parse_cursor(args[2])?, db.read(args[1], kind)?);
     let options = ScanOptions::parse(&args[3..], Some(kind))?;
     let (mut cells, next) = match cursor == 0 && collection.len() <= SMALL_COLLECTION_MAX {

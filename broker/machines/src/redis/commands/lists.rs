@@ -7,7 +7,7 @@ use super::arguments::{
     End, MultiPop, NO_SUCH_KEY, NOT_POSITIVE, SYNTAX, at_least, integer, is, magnitude, negatable, ranks,
     wrong_arity,
 };
-use super::{Call, Done};
+use super::{CommandCall, Done};
 use crate::redis::cell::{Cell, Kind, item_name};
 use crate::redis::database::{Database, Failure, OpenCollection};
 use crate::redis::sorted_cells::SortedCells;
@@ -20,14 +20,14 @@ const SPREAD_STRIDE_MIN: u64 = 1 << 8;
 
 const SIDES: [&str; 2] = ["left", "right"];
 
-pub(super) fn push(Call { db, args, out }: Call<'_>, end: End) -> Done {
+pub(super) fn push(CommandCall { db, args, out }: CommandCall<'_>, end: End) -> Done {
     let mut list = db.open(args[1], Kind::List)?;
     args[2..].iter().try_for_each(|value| push_one(db, &mut list, end, value))?;
     out.count(db.content(&list).len());
     Ok(())
 }
 
-pub(super) fn push_if_exists(call: Call<'_>, end: End) -> Done {
+pub(super) fn push_if_exists(call: CommandCall<'_>, end: End) -> Done {
     if call.db.store.key(call.args[1]).is_some() {
         return push(call, end);
     }
@@ -35,7 +35,7 @@ pub(super) fn push_if_exists(call: Call<'_>, end: End) -> Done {
     Ok(())
 }
 
-pub(super) fn pop(Call { db, args, out }: Call<'_>, end: End) -> Done {
+pub(super) fn pop(CommandCall { db, args, out }: CommandCall<'_>, end: End) -> Done {
     if args.len() > 3 {
         return Err(wrong_arity(args));
     }
@@ -50,7 +50,7 @@ pub(super) fn pop(Call { db, args, out }: Call<'_>, end: End) -> Done {
     Ok(())
 }
 
-pub(super) fn pop_first_of(Call { db, args, out }: Call<'_>) -> Done {
+pub(super) fn pop_first_of(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     let MultiPop { keys, end, count } = MultiPop::parse(args, SIDES)?;
     match keys.iter().find(|name| db.store.key(name).is_some()) {
         Some(name) => {
@@ -63,12 +63,12 @@ pub(super) fn pop_first_of(Call { db, args, out }: Call<'_>) -> Done {
     Ok(())
 }
 
-pub(super) fn move_item(call: Call<'_>) -> Done {
+pub(super) fn move_item(call: CommandCall<'_>) -> Done {
     let (from, to) = (End::parse(call.args[3], SIDES)?, End::parse(call.args[4], SIDES)?);
     move_between(call, from, to)
 }
 
-pub(super) fn move_between(Call { db, args, out }: Call<'_>, from: End, to: End) -> Done {
+pub(super) fn move_between(CommandCall { db, args, out }: CommandCall<'_>, from: End, to: End) -> Done {
     let mut source = db.open(args[1], Kind::List)?;
     let item = from.walk(db.content(&source).elements.iter()).next().cloned();
     out.optional(item.as_ref().map(Cell::payload));
@@ -78,14 +78,14 @@ pub(super) fn move_between(Call { db, args, out }: Call<'_>, from: End, to: End)
     db.remove(&mut source, item.name()).map(drop)
 }
 
-pub(super) fn get(Call { db, args, out }: Call<'_>) -> Done {
+pub(super) fn get(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     let items = &db.read(args[1], Kind::List)?.elements;
     let item = if items.is_empty() { None } else { at_index(items, integer(args[2])?) };
     out.optional(item.map(Cell::payload));
     Ok(())
 }
 
-pub(super) fn set(Call { db, args, out }: Call<'_>) -> Done {
+pub(super) fn set(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     let mut list = db.open(args[1], Kind::List)?;
     let items = Some(&db.content(&list).elements).filter(|items| !items.is_empty()).ok_or(NO_SUCH_KEY)?;
     let item = at_index(items, integer(args[2])?).ok_or("ERR index out of range")?.clone();
@@ -93,7 +93,7 @@ pub(super) fn set(Call { db, args, out }: Call<'_>) -> Done {
     db.put(&mut list, item.name(), args[3]).map(drop)
 }
 
-pub(super) fn range(Call { db, args, out }: Call<'_>) -> Done {
+pub(super) fn range(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     let (first, last) = (integer(args[2])?, integer(args[3])?);
     let items = &db.read(args[1], Kind::List)?.elements;
     let ranks = ranks(first, last, items.len());
@@ -102,7 +102,7 @@ pub(super) fn range(Call { db, args, out }: Call<'_>) -> Done {
     Ok(())
 }
 
-pub(super) fn trim(Call { db, args, out }: Call<'_>) -> Done {
+pub(super) fn trim(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     let (first, last, mut list) = (integer(args[2])?, integer(args[3])?, db.open(args[1], Kind::List)?);
     let items = &db.content(&list).elements;
     let kept = ranks(first, last, items.len());
@@ -112,7 +112,7 @@ pub(super) fn trim(Call { db, args, out }: Call<'_>) -> Done {
     db.remove_all(&mut list, &removed)
 }
 
-pub(super) fn remove(Call { db, args, out }: Call<'_>) -> Done {
+pub(super) fn remove(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     let (count, mut list) = (negatable(args[2])?, db.open(args[1], Kind::List)?);
     let items = if count < 0 { End::High } else { End::Low }.walk(db.content(&list).elements.iter());
     let limit = if count == 0 { usize::MAX } else { magnitude(count) };
@@ -121,7 +121,7 @@ pub(super) fn remove(Call { db, args, out }: Call<'_>) -> Done {
     db.remove_all(&mut list, &removed)
 }
 
-pub(super) fn insert(Call { db, args, out }: Call<'_>) -> Done {
+pub(super) fn insert(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     let (side, mut list) = (End::parse(args[2], ["before", "after"])?, db.open(args[1], Kind::List)?);
     let items = &db.content(&list).elements;
     let Some(pivot) = items.iter().position(|item| item.payload() == args[3]) else {
@@ -136,7 +136,7 @@ pub(super) fn insert(Call { db, args, out }: Call<'_>) -> Done {
     }
 }
 
-pub(super) fn find(Call { db, args, out }: Call<'_>) -> Done {
+pub(super) fn find(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     let (mut rank, mut count, mut examined) = (1, None, 0);
     for option in args[3..].chunks(2) {
         match option {

@@ -3,7 +3,7 @@
 use super::arguments::{End, SYNTAX, integer, is, magnitude, ranks};
 use super::elements::Layout;
 use super::numbers::parse_float;
-use super::{Call, Done, scores};
+use super::{CommandCall, Done, scores};
 use crate::redis::cell::{Cell, Kind, score_position};
 use crate::redis::database::Failure;
 use crate::redis::sorted_cells::SortedCells;
@@ -18,13 +18,13 @@ pub(super) enum By {
     Name,
 }
 
-pub(super) fn count(Call { db, args, out }: Call<'_>, by: By) -> Done {
+pub(super) fn count(CommandCall { db, args, out }: CommandCall<'_>, by: By) -> Done {
     let bounds = Bounds::parse(by, args[2], args[3])?;
     out.count(bounds.ranks(&db.read(args[1], Kind::SortedSet)?.by_score, End::Low).len());
     Ok(())
 }
 
-pub(super) fn remove(Call { db, args, out }: Call<'_>, by: By) -> Done {
+pub(super) fn remove(CommandCall { db, args, out }: CommandCall<'_>, by: By) -> Done {
     let (bounds, mut set) = (Bounds::parse(by, args[2], args[3])?, db.open(args[1], Kind::SortedSet)?);
     let all = &db.content(&set).by_score;
     let members: Vec<Cell> = all.range(bounds.ranks(all, End::Low)).cloned().collect();
@@ -33,7 +33,7 @@ pub(super) fn remove(Call { db, args, out }: Call<'_>, by: By) -> Done {
 }
 
 /// Implements `ZRANGE`, and the older commands whose name fixes the kind of bounds and the direction.
-pub(super) fn read(Call { db, args, out }: Call<'_>, fixed: Option<(By, End)>) -> Done {
+pub(super) fn read(CommandCall { db, args, out }: CommandCall<'_>, fixed: Option<(By, End)>) -> Done {
     let query = RangeQuery::parse(&args[2..], fixed)?;
     let all = &db.read(args[1], Kind::SortedSet)?.by_score;
     let ranks = query.ranks(all);
@@ -46,7 +46,7 @@ pub(super) fn read(Call { db, args, out }: Call<'_>, fixed: Option<(By, End)>) -
     Ok(())
 }
 
-pub(super) fn store(call: Call<'_>) -> Done {
+pub(super) fn store(call: CommandCall<'_>) -> Done {
     let query =
         Some(RangeQuery::parse(&call.args[3..], None)?).filter(|query| !query.has_scores).ok_or(SYNTAX)?;
     let all = &call.db.read(call.args[2], Kind::SortedSet)?.by_score;

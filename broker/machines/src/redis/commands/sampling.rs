@@ -2,7 +2,7 @@
 
 use super::arguments::{NOT_POSITIVE, SYNTAX, at_least, is, magnitude, negatable};
 use super::elements::Layout;
-use super::{Call, Done};
+use super::{CommandCall, Done};
 use crate::redis::cell::{Cell, Kind};
 use crate::redis::database::Database;
 use crate::redis::limits::SAMPLES_MAX;
@@ -10,7 +10,7 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 /// Implements `SRANDMEMBER`, `HRANDFIELD` and `ZRANDMEMBER`. A negative count allows repetitions.
-pub(super) fn sample(Call { db, args, out }: Call<'_>, kind: Kind) -> Done {
+pub(super) fn sample(CommandCall { db, args, out }: CommandCall<'_>, kind: Kind) -> Done {
     let count = args.get(2).map(|count| negatable(count)).transpose()?;
     let has_payloads = match (kind, args.get(3..).unwrap_or_default()) {
         (_, []) => false,
@@ -36,7 +36,7 @@ pub(super) fn sample(Call { db, args, out }: Call<'_>, kind: Kind) -> Done {
     Ok(())
 }
 
-pub(super) fn pop(Call { db, args, out }: Call<'_>) -> Done {
+pub(super) fn pop(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     if args.len() > 3 {
         return Err(SYNTAX);
     }

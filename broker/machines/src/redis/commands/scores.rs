@@ -3,14 +3,14 @@
 use super::arguments::{End, MultiPop, NOT_POSITIVE, SYNTAX, at_least, is, wrong_arity};
 use super::elements::Layout;
 use super::numbers::{NOT_FLOAT, format_score, parse_float};
-use super::{Call, Done};
+use super::{CommandCall, Done};
 use crate::redis::cell::{Cell, Kind, score_position};
 use crate::redis::database::{Database, Failure};
 use alloc::vec::Vec;
 use raftline_proto::resp::reply::ReplyWriter;
 
 /// Implements `ZADD`, and `ZINCRBY` if `always_increments` is set.
-pub(super) fn add(Call { db, args, out }: Call<'_>, always_increments: bool) -> Done {
+pub(super) fn add(CommandCall { db, args, out }: CommandCall<'_>, always_increments: bool) -> Done {
     const OPTIONS: [&str; 6] = ["nx", "xx", "gt", "lt", "ch", "incr"];
     let option_count =
         args[2..].iter().take_while(|word| OPTIONS.iter().any(|option| is(word, option))).count();
@@ -54,19 +54,19 @@ pub(super) fn add(Call { db, args, out }: Call<'_>, always_increments: bool) -> 
     Ok(())
 }
 
-pub(super) fn get(Call { db, args, out }: Call<'_>) -> Done {
+pub(super) fn get(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     write_score(out, db.read(args[1], Kind::SortedSet)?.get(args[2]).map(Cell::payload));
     Ok(())
 }
 
-pub(super) fn get_many(Call { db, args, out }: Call<'_>) -> Done {
+pub(super) fn get_many(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     let set = db.read(args[1], Kind::SortedSet)?;
     out.array(args.len() - 2);
     args[2..].iter().for_each(|member| write_score(out, set.get(member).map(Cell::payload)));
     Ok(())
 }
 
-pub(super) fn rank(Call { db, args, out }: Call<'_>, from: End) -> Done {
+pub(super) fn rank(CommandCall { db, args, out }: CommandCall<'_>, from: End) -> Done {
     let has_score = match args[3..] {
         [] => false,
         [option] => is(option, "withscore").then_some(true).ok_or(SYNTAX)?,
@@ -93,7 +93,7 @@ pub(super) fn rank(Call { db, args, out }: Call<'_>, from: End) -> Done {
     Ok(())
 }
 
-pub(super) fn pop(Call { db, args, out }: Call<'_>, end: End) -> Done {
+pub(super) fn pop(CommandCall { db, args, out }: CommandCall<'_>, end: End) -> Done {
     if args.len() > 3 {
         return Err(SYNTAX);
     }
@@ -104,7 +104,7 @@ pub(super) fn pop(Call { db, args, out }: Call<'_>, end: End) -> Done {
     Ok(())
 }
 
-pub(super) fn pop_first_of(Call { db, args, out }: Call<'_>) -> Done {
+pub(super) fn pop_first_of(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     let MultiPop { keys, end, count } = MultiPop::parse(args, ["min", "max"])?;
     let Some(name) = keys.iter().find(|name| db.store.key(name).is_some()) else {
         out.null_array();
@@ -118,7 +118,7 @@ pub(super) fn pop_first_of(Call { db, args, out }: Call<'_>) -> Done {
 }
 
 /// Replaces a key by a sorted set with these members, or deletes it if there are none.
-pub(super) fn store(Call { db, args, out }: Call<'_>, members: &[Cell]) -> Done {
+pub(super) fn store(CommandCall { db, args, out }: CommandCall<'_>, members: &[Cell]) -> Done {
     out.count(members.len());
     let mut target = db.replace(args[1], Kind::SortedSet)?;
     members.iter().try_for_each(|member| db.put(&mut target, member.name(), member.payload()).map(drop))

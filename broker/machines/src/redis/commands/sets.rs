@@ -2,7 +2,7 @@
 
 use super::arguments::{SYNTAX, at_least, is};
 use super::elements::listed;
-use super::{Call, Done};
+use super::{CommandCall, Done};
 use crate::redis::cell::{Cell, Kind};
 use crate::redis::database::{Database, Failure};
 use crate::redis::limits::COMBINED_MEMBERS_MAX;
@@ -40,19 +40,19 @@ impl SetOperation {
     }
 }
 
-pub(super) fn add(Call { db, args, out }: Call<'_>) -> Done {
+pub(super) fn add(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     out.count(add_members(db, args[1], &args[2..])?);
     Ok(())
 }
 
-pub(super) fn contains_many(Call { db, args, out }: Call<'_>) -> Done {
+pub(super) fn contains_many(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     let set = db.read(args[1], Kind::Set)?;
     out.array(args.len() - 2);
     args[2..].iter().for_each(|member| out.flag(set.get(member).is_some()));
     Ok(())
 }
 
-pub(super) fn move_member(Call { db, args, out }: Call<'_>) -> Done {
+pub(super) fn move_member(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     if db.store.key(args[1]).is_none() {
         out.flag(false);
         return Ok(());
@@ -65,21 +65,21 @@ pub(super) fn move_member(Call { db, args, out }: Call<'_>) -> Done {
     Ok(())
 }
 
-pub(super) fn combine(Call { db, args, out }: Call<'_>, operation: SetOperation) -> Done {
+pub(super) fn combine(CommandCall { db, args, out }: CommandCall<'_>, operation: SetOperation) -> Done {
     let members = listed(operation.members(&read_sets(db, &args[1..])?).into_iter());
     out.set(members.len());
     members.iter().for_each(|member| out.bulk(member.name()));
     Ok(())
 }
 
-pub(super) fn store(Call { db, args, out }: Call<'_>, operation: SetOperation) -> Done {
+pub(super) fn store(CommandCall { db, args, out }: CommandCall<'_>, operation: SetOperation) -> Done {
     let members: Vec<Cell> = operation.members(&read_sets(db, &args[2..])?).into_iter().cloned().collect();
     out.count(members.len());
     let mut target = db.replace(args[1], Kind::Set)?;
     members.iter().try_for_each(|member| db.put(&mut target, member.name(), &[]).map(drop))
 }
 
-pub(super) fn count_intersection(Call { db, args, out }: Call<'_>) -> Done {
+pub(super) fn count_intersection(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     let key_count = at_least(1, args[1], "ERR numkeys should be greater than 0")?;
     let split = args[2..].split_at_checked(key_count);
     let (keys, options) = split.ok_or("ERR Number of keys can't be greater than number of args")?;

@@ -2,7 +2,7 @@
 
 use super::arguments::{SYNTAX, integer, is, magnitude, pairs, ranks};
 use super::expiry::TimeUnit;
-use super::{Call, Done};
+use super::{CommandCall, Done};
 use crate::redis::cell::{Cell, KeyInfo};
 use crate::redis::database::Failure;
 use crate::redis::limits::STRING_BYTES_MAX;
@@ -10,23 +10,23 @@ use alloc::vec::Vec;
 use core::ops::Range;
 use raftline_proto::resp::signed;
 
-pub(super) fn get(Call { db, args, out }: Call<'_>) -> Done {
+pub(super) fn get(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     out.optional(db.string(args[1])?);
     Ok(())
 }
 
-pub(super) fn get_many(Call { db, args, out }: Call<'_>) -> Done {
+pub(super) fn get_many(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     out.array(args.len() - 1);
     args[1..].iter().for_each(|name| out.optional(db.string(name).unwrap_or(None)));
     Ok(())
 }
 
-pub(super) fn length(Call { db, args, out }: Call<'_>) -> Done {
+pub(super) fn length(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     out.count(db.string(args[1])?.map_or(0, <[u8]>::len));
     Ok(())
 }
 
-pub(super) fn get_range(Call { db, args, out }: Call<'_>) -> Done {
+pub(super) fn get_range(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     let (first, last) = (integer(args[2])?, integer(args[3])?);
     let value = db.string(args[1])?.unwrap_or_default();
     out.bulk(&value[substring(first, last, value.len())]);
@@ -38,7 +38,7 @@ pub(super) fn substring(first: i64, last: i64, len: usize) -> Range<usize> {
     if last < 0 && first < 0 && first > last { 0..0 } else { ranks(first, last.max(-signed(len)), len) }
 }
 
-pub(super) fn set(Call { db, args, out }: Call<'_>) -> Done {
+pub(super) fn set(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     let (name, options) = (args[1], SetOptions::parse(&args[3..], "keepttl")?);
     let expires_at = match options.lifetime {
         Some(Lifetime::Until(unit, amount)) => Some(unit.positive_deadline(amount, db.now, args)?),
@@ -59,34 +59,34 @@ pub(super) fn set(Call { db, args, out }: Call<'_>) -> Done {
     if is_allowed { db.set_string(name, args[2], expires_at) } else { Ok(()) }
 }
 
-pub(super) fn set_expiring(Call { db, args, out }: Call<'_>, unit: TimeUnit) -> Done {
+pub(super) fn set_expiring(CommandCall { db, args, out }: CommandCall<'_>, unit: TimeUnit) -> Done {
     out.ok();
     db.set_string(args[1], args[3], Some(unit.positive_deadline(args[2], db.now, args)?))
 }
 
-pub(super) fn set_many(Call { db, args, out }: Call<'_>) -> Done {
+pub(super) fn set_many(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     out.ok();
     pairs(args, 1)?.iter().try_for_each(|[name, value]| db.set_string(name, value, None))
 }
 
-pub(super) fn set_many_if_absent(Call { db, args, out }: Call<'_>) -> Done {
+pub(super) fn set_many_if_absent(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     let pairs = pairs(args, 1)?;
     let are_absent = pairs.iter().all(|[name, _]| db.store.key(name).is_none());
     out.flag(are_absent);
     pairs.iter().filter(|_| are_absent).try_for_each(|[name, value]| db.set_string(name, value, None))
 }
 
-pub(super) fn get_and_set(Call { db, args, out }: Call<'_>) -> Done {
+pub(super) fn get_and_set(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     out.optional(db.string(args[1])?);
     db.set_string(args[1], args[2], None)
 }
 
-pub(super) fn get_and_delete(Call { db, args, out }: Call<'_>) -> Done {
+pub(super) fn get_and_delete(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     out.optional(db.string(args[1])?);
     db.delete(args[1]).map(drop)
 }
 
-pub(super) fn get_and_expire(Call { db, args, out }: Call<'_>) -> Done {
+pub(super) fn get_and_expire(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     let SetOptions { lifetime, condition: None, returns_old: false } =
         SetOptions::parse(&args[2..], "persist")?
     else {
@@ -104,19 +104,19 @@ pub(super) fn get_and_expire(Call { db, args, out }: Call<'_>) -> Done {
     }
 }
 
-pub(super) fn delete_if_equal(Call { db, args, out }: Call<'_>) -> Done {
+pub(super) fn delete_if_equal(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     out.flag(db.string(args[1])? == Some(args[2]) && db.delete(args[1])?);
     Ok(())
 }
 
-pub(super) fn append(Call { db, args, out }: Call<'_>) -> Done {
+pub(super) fn append(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     let old = db.string(args[1])?.unwrap_or_default();
     let value = overwritten(old, old.len(), args[2])?;
     out.count(value.len());
     db.update_string(args[1], &value)
 }
 
-pub(super) fn set_range(Call { db, args, out }: Call<'_>) -> Done {
+pub(super) fn set_range(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     let offset = Some(integer(args[2])?).filter(|offset| *offset >= 0).ok_or("ERR offset is out of range")?;
     let old = db.string(args[1])?.unwrap_or_default();
     if args[3].is_empty() {

@@ -4,7 +4,7 @@ use super::arguments::{SYNTAX, command_name, integer, is, magnitude};
 use super::elements::Layout;
 use super::numbers::{format_score, parse_float};
 use super::sets::{SetOperation, checked_inputs, parse_limit};
-use super::{Call, Done, scores};
+use super::{CommandCall, Done, scores};
 use crate::redis::cell::{Cell, Kind, score_position};
 use crate::redis::database::{Database, Failure};
 use crate::redis::store::Collection;
@@ -13,20 +13,20 @@ use alloc::string::String;
 use alloc::vec;
 use alloc::vec::Vec;
 
-pub(super) fn combine(Call { db, args, out }: Call<'_>, operation: SetOperation) -> Done {
+pub(super) fn combine(CommandCall { db, args, out }: CommandCall<'_>, operation: SetOperation) -> Done {
     let (members, has_scores) = evaluate(read_inputs(db, args, 1)?, operation, format_signed)?;
     Layout::of_option(has_scores, out).write(out, Kind::SortedSet, members.len(), members.iter());
     Ok(())
 }
 
-pub(super) fn store(call: Call<'_>, operation: SetOperation) -> Done {
+pub(super) fn store(call: CommandCall<'_>, operation: SetOperation) -> Done {
     let (members, false) = evaluate(read_inputs(call.db, call.args, 2)?, operation, format_score)? else {
         return Err(SYNTAX);
     };
     scores::store(call, &members)
 }
 
-pub(super) fn count_intersection(Call { db, args, out }: Call<'_>) -> Done {
+pub(super) fn count_intersection(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     let (sets, options) = read_inputs(db, args, 1)?;
     out.count(parse_limit(options)?.min(SetOperation::Intersection.members(&sets).len()));
     Ok(())
@@ -38,10 +38,14 @@ fn format_signed(score: f64) -> String {
 }
 
 /// The input sets of a command, and the options after their keys.
-type Inputs<'a> = (Vec<&'a Collection>, &'a [&'a [u8]]);
+type InputSets<'a> = (Vec<&'a Collection>, &'a [&'a [u8]]);
 
 /// Reads the sets whose number is the argument at `count_at`.
-fn read_inputs<'a>(db: &'a Database, args: &'a [&'a [u8]], count_at: usize) -> Result<Inputs<'a>, Failure> {
+fn read_inputs<'a>(
+    db: &'a Database,
+    args: &'a [&'a [u8]],
+    count_at: usize,
+) -> Result<InputSets<'a>, Failure> {
     let count = integer(args[count_at])?;
     if count < 1 {
         return Err(format!("ERR at least 1 input key is needed for '{}' command", command_name(args)).into());
@@ -53,7 +57,7 @@ fn read_inputs<'a>(db: &'a Database, args: &'a [&'a [u8]], count_at: usize) -> R
 
 /// Returns the members of the result in order, and whether `WITHSCORES` was given.
 fn evaluate(
-    (sets, mut options): Inputs<'_>,
+    (sets, mut options): InputSets<'_>,
     operation: SetOperation,
     format: fn(f64) -> String,
 ) -> Result<(Vec<Cell>, bool), Failure> {
