@@ -2363,7 +2363,7 @@ pub mod forwarding_client {
                 .insert(GrpcMethod::new("raftline.peer.v1.Forwarding", "AppendAudit"));
             self.inner.unary(req, path, codec).await
         }
-        /// Returns read-only data about this broker for another broker's console.
+        /// Serves another broker's console: returns data about this broker, or writes to a partition that it leads.
         pub async fn inspect(
             &mut self,
             request: impl tonic::IntoRequest<super::InspectRequest>,
@@ -2491,7 +2491,7 @@ pub mod forwarding_server {
             tonic::Response<super::AppendAuditReply>,
             tonic::Status,
         >;
-        /// Returns read-only data about this broker for another broker's console.
+        /// Serves another broker's console: returns data about this broker, or writes to a partition that it leads.
         async fn inspect(
             &self,
             request: tonic::Request<super::InspectRequest>,
