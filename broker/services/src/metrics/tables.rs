@@ -9,8 +9,8 @@ impl Metrics {
         let tables = &self.sources.tables;
         found.set("raftline_tables_memory_used_bytes", tables.memory.used_bytes());
         found.set("raftline_tables_memory_max_bytes", tables.memory.limit_bytes());
-        found.set("raftline_redis_commands_total", tables.redis_steps.get());
-        found.set("raftline_region_splits_total", tables.splits.get());
+        found.set("raftline_redis_commands", tables.redis_steps.get());
+        found.set("raftline_region_splits", tables.splits.get());
         let usages = tokio::time::timeout(limits::ENDS_WAIT, tables.usages()).await.unwrap_or_default();
         for (table, usage) in usages.iter().take(self.series_max) {
             found.by("raftline_table_bytes", table, usage.bytes);
