@@ -380,8 +380,12 @@ mod tests {
     fn version_ranges_and_header_encodings_match_kafka_protocol() {
         for api in Api::all() {
             let range = theirs(api).valid_versions();
-            // ApiVersions is decoded by hand, so it may be ahead of the crate.
-            let is_covered = api == Api::ApiVersions || api.last_version() <= range.max;
+            // These are decoded by hand, so they may be ahead of the crate.
+            let may_be_ahead = matches!(
+                api,
+                Api::ApiVersions | Api::ShareFetch | Api::ShareAcknowledge | Api::DescribeShareGroupOffsets
+            );
+            let is_covered = may_be_ahead || api.last_version() <= range.max;
             assert!(range.min <= api.first_version() && is_covered, "{api}: {range}");
             for version in api.first_version()..=api.last_version() {
                 let request = theirs(api).request_header_version(version);

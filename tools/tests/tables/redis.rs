@@ -4,10 +4,14 @@ use crate::common::Broker;
 use crate::common::three::{ThreeBrokers, WAIT_MAX, until_said};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpStream};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 fn words(line: &str) -> Vec<&str> {
     line.split(' ').collect()
+}
+
+fn data_dir(broker: &Broker) -> PathBuf {
+    broker.data().join("data")
 }
 
 fn address(data_dir: &Path) -> String {
@@ -36,7 +40,7 @@ fn start() -> Broker {
 fn a_pipeline_is_answered_in_order_and_survives_a_kill() {
     let mut broker = start();
     let replies = exchange(
-        broker.data(),
+        &data_dir(&broker),
         "SET a 1\nPING\nINCR a\nEVAL x 0\nMULTI\nGET a\nECHO e\nLPOP a\nEXEC\nQUIT\nDEL a\n",
     );
     let expected = "+OK +PONG :2 -ERR unknown command 'EVAL', with args beginning with: 'x' '0'  +OK +QUEUED +QUEUED +QUEUED \
@@ -44,8 +48,8 @@ fn a_pipeline_is_answered_in_order_and_survives_a_kill() {
     assert_eq!(replies, expected);
     broker.kill();
     broker.start_again(&["--redis", "127.0.0.1:0"]);
-    assert_eq!(exchange(broker.data(), "GET a\n"), "$1 2");
-    assert!(exchange(broker.data(), "HELLO 3\nGET b\nZINCRBY z 1.5 m\n").ends_with("_ ,1.5"));
+    assert_eq!(exchange(&data_dir(&broker), "GET a\n"), "$1 2");
+    assert!(exchange(&data_dir(&broker), "HELLO 3\nGET b\nZINCRBY z 1.5 m\n").ends_with("_ ,1.5"));
     assert_eq!(
         broker
             .text(&words(r"consume redis --until-end -f %k=%s\n"), b"")
@@ -61,20 +65,20 @@ fn a_pipeline_is_answered_in_order_and_survives_a_kill() {
 fn bad_input_gets_an_error_after_the_earlier_replies() {
     let broker = start();
     let replies = exchange(
-        broker.data(),
+        &data_dir(&broker),
         format!("SET a 1\n*2\r\n$3\r\nGET\r\n$9000000\r\n{}\r\n", "x".repeat(9_000_000)),
     );
     assert_eq!(replies, "+OK -ERR Protocol error: invalid bulk length (a command may have at most 8 MiB)");
-    assert_eq!(exchange(broker.data(), "POST / HTTP/1.1\r\nHost: x\r\n\r\nDEL a\r\n"), "");
+    assert_eq!(exchange(&data_dir(&broker), "POST / HTTP/1.1\r\nHost: x\r\n\r\nDEL a\r\n"), "");
     let large = format!("*3\r\n$3\r\nSET\r\n$1\r\na\r\n$5000000\r\n{}\r\n", "x".repeat(5_000_000));
-    let replies = exchange(broker.data(), format!("MULTI\n{large}{large}EXEC\nGET a\n"));
+    let replies = exchange(&data_dir(&broker), format!("MULTI\n{large}{large}EXEC\nGET a\n"));
     assert!(replies.contains("at most 8 MiB") && replies.ends_with("previous errors. $1 1"), "{replies}");
 }
 
 #[test]
 fn a_client_may_send_a_long_pipeline_before_it_reads() {
     let (broker, line) = (start(), format!("SET a {} GET\n", "x".repeat(20_000)));
-    assert_eq!(exchange(broker.data(), line.repeat(1000)).matches("$20000").count(), 999);
+    assert_eq!(exchange(&data_dir(&broker), line.repeat(1000)).matches("$20000").count(), 999);
 }
 
 #[test]

@@ -235,7 +235,8 @@ impl Member {
             (0, state, members),
             "version {version}"
         );
-        let none = if version >= 3 { 0x148 } else { i32::MIN };
+        // Read, delete, describe, describe-configs and alter-configs.
+        let none = if version >= 3 { 0xd48 } else { i32::MIN };
         assert_eq!(found.authorized_operations, none, "version {version}");
         let unknown = if version >= 6 { 69 } else { 0 };
         let answered = (answer.groups[1].error_code, &*answer.groups[1].group_state);
