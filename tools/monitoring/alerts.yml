@@ -106,14 +106,14 @@ groups:
         labels: { severity: warning, job: "raftline" }
         annotations:
           summary: "The oldest unfinished record of share group {{ $labels.group }} is more than an hour old."
-          description: "Run `raftline share describe GROUP`. If the group has no members, or its backlog grows, start more workers before retention deletes the records. If the records in flight and the delayed ones add up to `share.partition.max.record.locks`, raise that config with `raftline share alter`. Delayed records count too, so raise the alert's threshold for a group that delays records for longer than an hour."
+          description: "Run `raftline share describe GROUP`. If the group has no members, or its backlog grows, start more workers before retention deletes the records. If the records in flight and the delayed ones add up to `share.partition.max.record.locks`, raise that config with `raftline share alter`. The age includes delays, so raise the alert's threshold for a group that delays records for longer than an hour."
       - alert: RaftlineDeadLettersStuck
         expr: "raftline_share_group_pending_dead_letters{job=\"raftline\"} > 0"
         for: 10m
         labels: { severity: warning, job: "raftline" }
         annotations:
           summary: "Share group {{ $labels.group }} has {{ $value }} dead letters that are not written yet."
-          description: "`raftline share configs GROUP` names the dead-letter topic. It must exist, have a leader, and have `errors.deadletterqueue.group.enable=true`; `raftline share alter GROUP --create-dlq` creates it. The leaders of the group's partitions log the cause. After a leader change, the letters are written once a worker fetches. Until then their records count as unfinished, and can stop the group."
+          description: "`raftline share configs GROUP` names the dead-letter topic. It must exist, have a leader, and have `errors.deadletterqueue.group.enable=true`; `raftline share alter GROUP --create-dlq` creates it. The leaders of the group's partitions log the cause. After a leader change, the letters are written once a worker fetches. Until then their records count towards the limit on unfinished records, at which the group stops reading."
       - alert: RaftlineLastStableOffsetStuck
         expr: "raftline_oldest_transaction_age_seconds{job=\"raftline\"} > raftline_transaction_timeout_max_seconds{job=\"raftline\"}"
         for: 5m

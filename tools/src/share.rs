@@ -171,14 +171,17 @@ async fn describe(common: &GlobalOptions, admin: &Admin, group: &str) -> anyhow:
 
 async fn reset(common: &GlobalOptions, admin: &Admin, args: ShareResetArgs) -> anyhow::Result<()> {
     let ShareResetArgs { group, topic, all_topics, partition, to, dry_run, new } = args;
-    let progress = match admin.describe_share_group(&group).await {
+    let (members, progress) = match admin.describe_share_group(&group).await {
         Err(error) if error.code() == Some(ErrorCode::GroupNotFound) => {
             // A mistyped name would otherwise create a group.
             ensure!(new, "{error}. To create the group with these offsets, add --new");
-            Vec::new()
+            (0, Vec::new())
         }
-        described => described?.partitions,
+        described => described.map(|found| (found.members.len(), found.partitions))?,
     };
+    if dry_run && members > 0 {
+        output::note("warning: the group has members. Stop them first, or the reset will be refused");
+    }
     let mut topics = BTreeSet::from_iter(topic);
     topics.extend(progress.iter().filter(|_| all_topics).map(|found| found.partition.topic.to_string()));
     ensure!(!topics.is_empty(), "share group `{group}` has not read any topic: name one with --topic");

@@ -198,8 +198,8 @@ const ALERTS: &[Alert] = &[
         summary: "The oldest unfinished record of share group {{ $labels.group }} is more than an hour old.",
         remedy: "Run `raftline share describe GROUP`. If the group has no members, or its backlog grows, start more \
             workers before retention deletes the records. If the records in flight and the delayed ones add up to \
-            `share.partition.max.record.locks`, raise that config with `raftline share alter`. Delayed records \
-            count too, so raise the alert's threshold for a group that delays records for longer than an hour.",
+            `share.partition.max.record.locks`, raise that config with `raftline share alter`. The age \
+            includes delays, so raise the alert's threshold for a group that delays records for longer than an hour.",
     },
     Alert {
         name: "DeadLettersStuck",
@@ -210,7 +210,8 @@ const ALERTS: &[Alert] = &[
         remedy: "`raftline share configs GROUP` names the dead-letter topic. It must exist, have a leader, and have \
             `errors.deadletterqueue.group.enable=true`; `raftline share alter GROUP --create-dlq` creates it. The \
             leaders of the group's partitions log the cause. After a leader change, the letters are written once a \
-            worker fetches. Until then their records count as unfinished, and can stop the group.",
+            worker fetches. Until then their records count towards the limit on unfinished records, at which the \
+            group stops reading.",
     },
     Alert {
         name: "LastStableOffsetStuck",

@@ -37,7 +37,7 @@ pub(super) async fn alter(common: &GlobalOptions, admin: &Admin, args: ShareAlte
     let ShareAlterArgs { group, configs, reset, create_dlq } = args;
     let is_configured = !configs.is_empty() || !reset.is_empty();
     ensure!(is_configured || create_dlq, "nothing to change: give --config NAME=VALUE or --reset NAME");
-    let set = configs.into_iter().map(in_milliseconds).collect::<anyhow::Result<BTreeMap<_, _>>>()?;
+    let mut set = configs.into_iter().map(in_milliseconds).collect::<anyhow::Result<BTreeMap<_, _>>>()?;
     let altering = async {
         let mut topic = set.get(DEAD_LETTER_TOPIC.name).cloned();
         if topic.is_none() && create_dlq && !reset.iter().any(|name| name == DEAD_LETTER_TOPIC.name) {
@@ -50,9 +50,9 @@ pub(super) async fn alter(common: &GlobalOptions, admin: &Admin, args: ShareAlte
             "nothing was changed, because the group has no dead-letter topic to create: add --config {}=dlq.NAME",
             DEAD_LETTER_TOPIC.name
         );
-        if is_configured {
-            admin.alter_group_configs(&group, set, reset).await?;
-        }
+        // Setting the name again makes the controller check that an existing topic accepts dead letters.
+        set.extend(topic.clone().map(|topic| (DEAD_LETTER_TOPIC.name.to_owned(), topic)));
+        admin.alter_group_configs(&group, set, reset).await?;
         let Some(topic) = topic else { return Ok(None) };
         let described = admin.describe_topic(&topic).await;
         Ok(described

@@ -88,7 +88,8 @@ impl Context<'_> {
     /// Returns the group's epoch, or an error if the group does not exist.
     pub fn epoch(&self) -> Result<i32, Failure> {
         self.store.epoch(self.group).ok_or_else(|| {
-            let why = format!("share group {} does not exist", DisplayName(self.group));
+            let why =
+                format!("share group {} does not exist: see `raftline share list`", DisplayName(self.group));
             Failure::new(Code::GroupIdNotFound, why)
         })
     }

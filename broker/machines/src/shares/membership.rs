@@ -170,7 +170,8 @@ impl Context<'_> {
         match self.store.members(self.group).next() {
             Some(_) => Err(Failure::new(
                 Code::NonEmptyGroup,
-                "the share group has members: stop its consumers first",
+                "the share group has members: stop its consumers first. One that crashed remains a member until \
+                 share.session.timeout.ms has passed",
             )),
             None => Ok(()),
         }

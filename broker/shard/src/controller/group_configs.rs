@@ -124,9 +124,22 @@ pub(super) fn alter(image: &MetadataImage, group: &str, changes: &BTreeMap<Strin
     }
     let settings = ShareSettings::of(&configs);
     if settings.heartbeat_interval >= settings.session_timeout {
-        let (value, why) =
-            (settings.session_timeout.as_millis(), format!("it must exceed {}", HEARTBEAT_INTERVAL.name));
-        return Err(invalid(SESSION_TIMEOUT.name, &format!("{value}"), ConfigFault::Value(why)));
+        let (interval, timeout) =
+            (settings.heartbeat_interval.as_millis(), settings.session_timeout.as_millis());
+        let (name, value, why) = if changes.contains_key(SESSION_TIMEOUT.name) {
+            (
+                SESSION_TIMEOUT.name,
+                timeout,
+                format!("it must exceed {}, which is {interval}", HEARTBEAT_INTERVAL.name),
+            )
+        } else {
+            (
+                HEARTBEAT_INTERVAL.name,
+                interval,
+                format!("it must be below {}, which is {timeout}", SESSION_TIMEOUT.name),
+            )
+        };
+        return Err(invalid(name, &format!("{value}"), ConfigFault::Value(why)));
     }
     if before.is_empty() && !configs.is_empty() {
         at_most("number of groups with configs", image.group_configs.len() + 1, CONFIGURED_GROUPS_MAX)?;

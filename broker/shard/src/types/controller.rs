@@ -452,7 +452,7 @@ impl fmt::Display for ControllerError {
             Self::InvalidReplication { asked, brokers } => write!(
                 formatter,
                 "the topic cannot have {asked} replicas: {brokers} brokers are registered and not cordoned, so \
-                 the number must be from 1 to {brokers}"
+                 the number must be from 1 to {brokers}. For more, add a broker or run `raftline cluster uncordon`"
             ),
             // These two match Kafka's wording, which users search for.
             Self::InvalidConfig { name, fault: ConfigFault::Unknown { names }, .. } => {
