@@ -263,8 +263,8 @@ function Drain({ node, close }: Closable & { node: number }) {
   const plan = view.data;
   return (
     <Dialog title={`Drain broker ${node}?`} confirm="Drain" isDestructive isDisabled={!plan} submit={submit} close={close}>
-      {session.may_alter_configs && (
-        <Checkbox label="Also cordon the broker and set its leader priority to 0" name="cordon" defaultChecked />
+      {session.may_alter_configs && plan && (
+        <Checkbox label="Also cordon the broker and set its leader priority to 0" name="cordon" defaultChecked={plan.total > 0} />
       )}
       <Status view={view} />
       {plan && (
@@ -273,7 +273,8 @@ function Drain({ node, close }: Closable & { node: number }) {
           {plan.blocked > 0 && (
             <p class="note warn">
               {plural(plan.blocked, "replica")} cannot move, such as {plan.blocked_examples.join(", ")}. No other reachable,
-              uncordoned broker lacks these partitions. Add a broker, or lower the replication factor.
+              uncordoned broker lacks these partitions. Add a broker, or lower the replication factor. While this broker is
+              cordoned, you cannot create topics with as many replicas.
             </p>
           )}
           <Table

@@ -159,7 +159,11 @@ export function Browser({ name, columns, hasRecordOptions }: BrowserProps) {
       />
       {table}
       {!rows.length && !isReading && !error && !hasMore && (
-        <p class="empty">No messages {scan.options.search ? "match" : "to show"}.</p>
+        <p class="empty">
+          {scan.options.search
+            ? "No messages match. In Avro and Protobuf, the search finds only strings."
+            : "No messages to show."}
+        </p>
       )}
       {hasMore && !goal.follows && (
         <div class="pager">

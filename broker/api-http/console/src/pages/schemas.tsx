@@ -192,6 +192,9 @@ function Register({ name, base: current, close }: Closable & { name?: string; ba
     const check = async () => setVerdict(await send("PUT", path(subject, "/check"), { verbose: "true" }, body));
     if (values("check")) return check();
     const { id } = await send<{ id: number }>("PUT", path(subject), {}, body).catch(async (error: unknown) => {
+      if (error instanceof ApiError && error.status === 422) {
+        throw new Error(`${error.message.replace(/\.$/, "")}. Check that Type matches the schema's language.`);
+      }
       if (!(error instanceof ApiError && error.status === 409)) throw error;
       await check();
       throw new Error("Nothing was registered. Make the schema compatible, or change the subject's compatibility level.");

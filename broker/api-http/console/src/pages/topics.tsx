@@ -98,6 +98,8 @@ export function Topics() {
 function CreateTopic() {
   async function submit(values: Values) {
     const name = values("name").trim();
+    const retention = values("retention.ms").trim();
+    if (/^\d+$/.test(retention)) throw new Error(`The retention needs a unit, such as ${retention}d or ${retention}ms.`);
     const given = [...["cleanup.policy", "retention.ms"].map((key) => [key, values(key)] as const), ...pairs(values("configs"))];
     const configs = Object.fromEntries(given.filter(([, value]) => value).map(([key, value]) => [key, parseConfig(key, value)]));
     await send(
