@@ -170,7 +170,10 @@ pub(super) fn limits(results: &Results) -> Block {
         vec![name.into(), cell(results.limit(of)), span(range(results.limits.iter().map(of)))]
     };
     let lines = [
-        line("floor (three replicas that only checksum, write and fsync): one record at a time, p50 ms", |limits| limits.floor.one_record_ms),
+        line(
+            "floor (three replicas that only checksum, write and fsync): one record at a time, p50 ms",
+            |limits| limits.floor.one_record_ms,
+        ),
         line("floor: CPU µs for such a record", |limits| limits.floor.one_record_cpu_us),
         line("floor: 15,000 records/s, p50 ms", |limits| limits.floor.busy_ms),
         line("floor: flat out, records a CPU-second", |limits| limits.floor.records_per_cpu_second),
