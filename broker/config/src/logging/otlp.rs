@@ -23,7 +23,9 @@ pub(super) fn layer<S: Subscriber + for<'a> LookupSpan<'a>>(
     let exporter = channel(config.otlp_endpoint.clone()?)
         .and_then(|channel| Ok(SpanExporter::builder().with_tonic().with_channel(channel).build()?));
     let exporter = exporter
-        .inspect_err(|error| eprintln!("raftlined: failed to start the export of traces: {error}"))
+        .inspect_err(|error| {
+            eprintln!("raftlined: traces will not be exported: check --otlp-endpoint. Cause: {error}")
+        })
         .ok()?;
     let names = [
         KeyValue::new("service.namespace", config.cluster_name.clone()),

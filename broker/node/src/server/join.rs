@@ -111,7 +111,10 @@ impl Registrant<'_> {
         loop {
             match read_metadata(self.announce(|_| true).await?, self.view).await {
                 Ok(()) => return Ok(()),
-                Err(error) => tracing::debug!(%error, "failed to fetch the cluster's metadata while joining"),
+                Err(error) => tracing::debug!(
+                    cause = error.message(),
+                    "failed to fetch the cluster's metadata while joining; retrying"
+                ),
             }
             tokio::time::sleep(RETRY_INTERVAL).await;
         }

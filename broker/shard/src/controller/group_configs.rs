@@ -118,7 +118,11 @@ pub(super) fn alter(image: &MetadataImage, group: &str, changes: &BTreeMap<Strin
             continue;
         };
         at_most("length of a config value in bytes", value.len(), VALUE_BYTES_MAX)?;
-        check(image, group, name, value.trim())
+        let Some(key) = GROUP_CONFIG_KEYS.iter().find(|key| key.name == name) else {
+            let names = GROUP_CONFIG_KEYS.map(|key| key.name).join(", ");
+            return Err(invalid(name, value, ConfigFault::UnknownForGroup { names }));
+        };
+        check(image, group, key, value.trim())
             .map_err(|why| invalid(name, value, ConfigFault::Value(why)))?;
         configs.insert(name.clone(), value.clone());
     }
@@ -149,17 +153,13 @@ pub(super) fn alter(image: &MetadataImage, group: &str, changes: &BTreeMap<Strin
     Ok((record.into_iter().collect(), ControllerReply::Done))
 }
 
-fn check(image: &MetadataImage, group: &str, name: &str, value: &str) -> Result<(), String> {
+fn check(image: &MetadataImage, group: &str, key: &ConfigKey, value: &str) -> Result<(), String> {
     if image.feature_level < SHARES_LEVEL {
         return Err(upgrade_hint(SHARES_LEVEL, image.feature_level));
     }
     if group.is_empty() {
         return Err("it needs the id of a group".into());
     }
-    let Some(key) = GROUP_CONFIG_KEYS.iter().find(|key| key.name == name) else {
-        let names = GROUP_CONFIG_KEYS.map(|key| key.name).join(", ");
-        return Err(format!("groups have no such config. The valid names are {names}"));
-    };
     key.check(value)?;
     if *key == OFFSET_RESET && start_position(value).is_none() {
         return Err(format!("it must be {}", key.values.text()));

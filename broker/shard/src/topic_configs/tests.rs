@@ -23,7 +23,7 @@ fn fault(error: &ControllerError) -> (String, Option<String>) {
     let ControllerError::InvalidConfig { name, fault, .. } = error else { panic!("{error:?}") };
     match fault {
         ConfigFault::Value(why) => (name.clone(), Some(why.clone())),
-        ConfigFault::Unknown { .. } => (name.clone(), None),
+        ConfigFault::Unknown { .. } | ConfigFault::UnknownForGroup { .. } => (name.clone(), None),
     }
 }
 

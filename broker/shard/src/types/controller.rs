@@ -390,6 +390,11 @@ pub enum ConfigFault {
         /// The valid config names, separated by commas.
         names: String,
     },
+    /// No group config with this name exists.
+    UnknownForGroup {
+        /// The valid config names, separated by commas.
+        names: String,
+    },
     /// The value is invalid. The text gives the reason and the valid values.
     Value(String),
 }
@@ -454,11 +459,18 @@ impl fmt::Display for ControllerError {
                 "the topic cannot have {asked} replicas: {brokers} brokers are registered and not cordoned, so \
                  the number must be from 1 to {brokers}. For more, add a broker or run `raftline cluster uncordon`"
             ),
-            // These two match Kafka's wording, which users search for.
+            // These three match Kafka's wording, which users search for.
             Self::InvalidConfig { name, fault: ConfigFault::Unknown { names }, .. } => {
                 write!(
                     formatter,
                     "Unknown topic config name: {}. The valid names are {names}",
+                    DisplayName(name)
+                )
+            }
+            Self::InvalidConfig { name, fault: ConfigFault::UnknownForGroup { names }, .. } => {
+                write!(
+                    formatter,
+                    "Unknown group config name: {}. The valid names are {names}",
                     DisplayName(name)
                 )
             }
@@ -485,7 +497,7 @@ impl fmt::Display for ControllerError {
                 write!(formatter, "there is no broker {node}: `raftline cluster nodes` lists them")
             }
             Self::InvalidRemoval { node, why } => {
-                write!(formatter, "broker {node} cannot be removed: {why}")
+                write!(formatter, "broker {node} cannot be removed or replaced: {why}")
             }
             Self::InvalidRecovery { why } => write!(formatter, "the recovery was rejected: {why}"),
             Self::InvalidAccess { why } => formatter.write_str(why),
