@@ -136,6 +136,13 @@ impl World {
         }
     }
 
+    /// Forgets the role of a deleted replica. A leader that is moved away may never report that it stepped down.
+    pub(super) fn forget_role(&mut self, life: Life, group: GroupId) {
+        if self.machines(life).is_some_and(|machines| machines.roles.remove(&group).is_some()) {
+            self.update_machines(life);
+        }
+    }
+
     /// Returns the leader of `group` according to the process's own replica.
     pub(super) fn known_leader(&mut self, life: Life, group: GroupId) -> Option<NodeId> {
         self.machines(life)?.roles.get(&group).and_then(|(_, leader, _)| *leader)

@@ -221,7 +221,10 @@ impl World {
                 self.with_node(id, |node| node.sync_fails = false);
                 self.die(id, crate::node::CrashKind::Kill);
             }
-            Out::Deleted(group) => self.replica_deleted(id, group),
+            Out::Deleted(group) => {
+                self.replica_deleted(id, group);
+                self.forget_role(life, group);
+            }
             Out::Repaired(group) => self.replica_repaired(id, group),
             Out::Installed(group) => {
                 self.trace(Place::at(id, group), "installed", 0, String::new);

@@ -341,6 +341,8 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
         // The topic's name is gone by now. It was logged when the topic was deleted.
         tracing::debug!(%group, "replica deleted with its topic");
         self.links.view.remove_group(group);
+        // A leader that is moved away may be deleted before it hears of its successor.
+        self.leaders_changed = true;
         self.links.view.counts.leaderless.lock().remove(&group);
         self.links.view.counts.set_behind(group, Vec::new());
     }
