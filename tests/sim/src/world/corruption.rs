@@ -8,7 +8,9 @@
 
 use raftline_proto::entry::{EntryHeader, EntryKind, HEADER_BYTES};
 use raftline_proto::ids::{EntryId, GroupId, Index, NodeId, Position};
+use raftline_proto::transactions::BatchRole;
 use raftline_raft::types::Alarm;
+use raftline_shard::topic_configs::Cleanup;
 use raftline_shard::topic_configs::tables::is_table;
 use raftline_shard::types::ShardAlarm;
 use raftline_storage::segment::sequence_of;
@@ -226,14 +228,18 @@ impl World {
         }
     }
 
-    /// Returns whether an entry contains tombstones. The simulator must not destroy such an entry on `victim`, because
-    /// the other replicas may already have compacted it away. The victim would then never get the tombstones back, and
-    /// would keep the deleted records forever (docs/failures.md).
+    /// Returns whether an entry contains tombstones, or is a transaction marker in a compacted topic. The simulator must
+    /// not destroy such an entry on `victim`, because the other replicas may already have compacted it away. The victim
+    /// would then never get it back, and would keep the deleted or aborted records forever (docs/failures.md).
     fn deletes(&self, victim: NodeId, group: GroupId, id: EntryId) -> bool {
         let entries = self.views.get(&(victim, group)).map_or(&[][..], |view| &view.entries);
-        let contents = entries.iter().filter(|entry| entry.id() == id).map(|entry| entry.content);
-        let mut records = contents.flat_map(|content| self.judge.checks.ledger().batch(content));
-        records.any(|record| record.key.is_some() && record.value.is_none())
+        let Some(entry) = entries.iter().find(|entry| entry.id() == id) else { return false };
+        let is_compacted = self.users.image().topics.iter().any(|topic| {
+            topic.partitions.iter().any(|it| it.group == group) && Cleanup::of(&topic.configs).compacts()
+        });
+        let mut records = self.judge.checks.ledger().batch(entry.content).iter();
+        (is_compacted && matches!(entry.role, BatchRole::Marker(_)))
+            || records.any(|record| record.key.is_some() && record.value.is_none())
     }
 
     /// Returns whether the log on `victim` has a membership change at or after entry `id`. The simulator must not
