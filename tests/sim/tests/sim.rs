@@ -5,13 +5,17 @@ use std::num::NonZero;
 use raftline_sim::campaign::{self, OnBad};
 use raftline_sim::run::{self, TraceDetail};
 
-/// The number of seeds that reaches every coverage mark. One core runs them in a minute or two in the dev profile.
+/// The number of seeds that reaches the common coverage marks. Two cores run them in about two minutes.
 const SMOKE_SEEDS: u64 = 230;
+
+/// A seed that reaches the rare mark `SplitRestarted`.
+const RESTARTED_SPLIT: u64 = 100_014;
 
 #[test]
 fn a_short_campaign_upholds_every_property() {
     let threads = std::thread::available_parallelism().map_or(1, NonZero::get);
-    let summary = campaign::campaign(0..SMOKE_SEEDS, threads, OnBad::Stop, |_, _| {});
+    let seeds = (0..SMOKE_SEEDS).chain([RESTARTED_SPLIT]);
+    let summary = campaign::campaign(seeds, threads, OnBad::Stop, |_, _| {});
     println!("{summary}");
     if let Some(complaint) = summary.failure_reason() {
         panic!("{complaint}");
