@@ -5,7 +5,7 @@ use std::num::NonZero;
 use raftline_sim::campaign::{self, OnBad};
 use raftline_sim::run::{self, TraceDetail};
 
-/// The number of seeds that reaches the common coverage marks. Two cores run them in about two minutes.
+/// The number of seeds that reaches the common coverage marks. Two cores run them in a few minutes.
 const SMOKE_SEEDS: u64 = 230;
 
 /// A seed that reaches the rare mark `SplitRestarted`.
