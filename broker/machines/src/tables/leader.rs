@@ -38,6 +38,8 @@ pub(super) struct TableLeader {
     /// The number of changes that this leader has committed.
     committed: u64,
     held: VecDeque<HeldAnswer>,
+    /// Whether an append that was rolled back may still commit. It may contain the expiry of a lease.
+    has_unknown_append: bool,
 }
 
 #[derive(Debug)]
@@ -67,6 +69,7 @@ impl TableLeader {
             planned_bytes: 0,
             committed: 0,
             held: VecDeque::new(),
+            has_unknown_append: false,
         }
     }
 
@@ -84,6 +87,7 @@ impl TableLeader {
         if record.is_summary() {
             self.planned_bytes -= self.planned.pop_front().unwrap_or_default();
             self.committed += 1;
+            self.has_unknown_append = false;
             self.release(outputs);
         }
     }
@@ -98,6 +102,7 @@ impl TableLeader {
             };
             outputs.push(Output::Respond { request, answer: Err(error) });
         }
+        self.has_unknown_append |= matches!(abort, Abort::Unknown);
         self.planned.clear();
         self.planned_bytes = 0;
     }
@@ -269,6 +274,9 @@ impl Planner<'_> {
         if remaining != 0 {
             // Otherwise the next leader would continue from the checkpoint, and end the lease early.
             self.set_terms(id, LeaseTerms { ttl, remaining: 0 });
+        } else if self.leader.has_unknown_append {
+            // The answer waits for this change. If the earlier append commits first, the leader resigns instead.
+            self.append(Vec::new(), 0);
         }
         ttl
     }

@@ -74,6 +74,21 @@ fn an_expiry_that_could_not_be_appended_is_repeated() {
 }
 
 #[test]
+fn a_renewal_waits_while_an_expiry_may_still_commit() {
+    let mut world = World::new();
+    world.run([grant(1, 5), put_leased("a", 1)]);
+    world.pass(5);
+    world.abort(Abort::Unknown);
+    let renewal = || Operation::KeepAlive(LeaseKeepAliveRequest { id: 1 });
+    let first = world.send(renewal());
+    assert!(!world.unconfirmed.contains_key(&first), "the lease may have ended");
+    world.commit();
+    assert!(matches!(&world.answers[&first], Ok(Outcome::KeepAlive(renewed)) if renewed.ttl == 5));
+    let second = world.send(renewal());
+    assert!(world.unconfirmed.contains_key(&second), "later renewals write nothing");
+}
+
+#[test]
 fn frequent_elections_do_not_keep_a_long_lease_alive() {
     let mut world = World::new();
     world.run([grant(1, 1000), put_leased("a", 1)]);
