@@ -5,6 +5,7 @@ use crate::config::{ClientConfig, MissingTopic};
 use crate::connection::{Connections, Purpose, Stub};
 use crate::error::{Attempts, ConnectError, ErrorCode, Refusal};
 use crate::limits::MESSAGE_BYTES_DEFAULT;
+use crate::task::in_own_task;
 use crate::wire::Convert;
 use parking_lot::RwLock;
 use raftline_proto::api;
@@ -109,6 +110,14 @@ impl Cluster {
     /// newer than version `seen`.
     pub(crate) async fn refresh(
         self: &Arc<Self>,
+        seen: u64,
+        missing: MissingTopic,
+    ) -> Result<Arc<View>, Attempts> {
+        in_own_task(Arc::clone(self).refresh_exclusively(seen, missing)).await
+    }
+
+    async fn refresh_exclusively(
+        self: Arc<Self>,
         seen: u64,
         missing: MissingTopic,
     ) -> Result<Arc<View>, Attempts> {

@@ -76,6 +76,7 @@ mod security;
 mod session;
 mod start_at;
 mod table;
+mod task;
 mod transactions;
 mod wire;
 

@@ -2,7 +2,9 @@
 
 use crate::clock;
 use crate::connection::{LOGIN_EXPIRED, LOGIN_INTERRUPTED, NOT_AUTHENTICATED};
+use crate::task::in_own_task;
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use raftline_proto::access::ScramMechanism;
 use raftline_proto::api::AuthenticateRequest;
 use raftline_proto::api::authentication_client::AuthenticationClient;
@@ -16,7 +18,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
-use tokio::sync::{Mutex, mpsc};
+use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::body::Body;
@@ -96,14 +98,19 @@ pub(crate) struct Login {
     credentials: Option<Credentials>,
     /// The authorization header from the last SCRAM exchange, and the time at which to renew it.
     ticket: Mutex<Option<(HeaderValue, Instant)>>,
+    /// Held during a SCRAM exchange, so that concurrent calls share its result.
+    exchanging: tokio::sync::Mutex<()>,
 }
 
 impl Login {
     pub(crate) fn new(channel: Channel, credentials: Option<Credentials>) -> Self {
-        Self { channel, credentials, ticket: Mutex::default() }
+        Self { channel, credentials, ticket: Mutex::default(), exchanging: tokio::sync::Mutex::default() }
     }
 
-    pub(crate) async fn call(&self, mut request: Request<Body>) -> Result<Response<Body>, StdError> {
+    pub(crate) async fn call(
+        self: &Arc<Self>,
+        mut request: Request<Body>,
+    ) -> Result<Response<Body>, StdError> {
         let shown = self.authorization().await?;
         request.headers_mut().extend(shown.clone().map(|shown| (header::AUTHORIZATION, shown)));
 
@@ -113,28 +120,47 @@ impl Login {
                 .is_some_and(|status| status.code() == Code::Unauthenticated)
         {
             // Usually the broker has restarted. If the password has changed, the next exchange reports that.
-            self.ticket.lock().await.take_if(|(ticket, _)| Some(&*ticket) == shown.as_ref());
+            self.ticket.lock().take_if(|(ticket, _)| Some(&*ticket) == shown.as_ref());
             return Err(Status::unavailable(LOGIN_EXPIRED).into());
         }
         Ok(response)
     }
 
-    async fn authorization(&self) -> Result<Option<HeaderValue>, Status> {
+    async fn authorization(self: &Arc<Self>) -> Result<Option<HeaderValue>, Status> {
         match &self.credentials {
             None => Ok(None),
             Some(Credentials::Token(token)) => {
                 sensitive("Bearer", token().map_err(Status::unauthenticated)?.expose()).map(Some)
             }
             Some(Credentials::Scram { user, password, mechanism }) => {
-                let (mut ticket, now) = (self.ticket.lock().await, clock::monotonic());
-                if ticket.as_ref().is_none_or(|(_, due)| now >= *due) {
-                    let (header, lifetime) =
-                        Box::pin(self.exchange(*mechanism, user, password.clone())).await?;
-                    *ticket = Some((header, now + lifetime.mul_f64(0.8)));
+                if let Some(header) = self.valid_ticket() {
+                    return Ok(Some(header));
                 }
-                Ok(ticket.as_ref().map(|(header, _)| header.clone()))
+                let renewal = Arc::clone(self).renew_ticket(*mechanism, user.clone(), password.clone());
+                in_own_task(Box::pin(renewal)).await.map(Some)
             }
         }
+    }
+
+    fn valid_ticket(&self) -> Option<HeaderValue> {
+        let ticket = self.ticket.lock();
+        ticket.as_ref().filter(|(_, due)| clock::monotonic() < *due).map(|(header, _)| header.clone())
+    }
+
+    async fn renew_ticket(
+        self: Arc<Self>,
+        mechanism: ScramMechanism,
+        user: String,
+        password: Secret,
+    ) -> Result<HeaderValue, Status> {
+        let _exchanging = self.exchanging.lock().await;
+        if let Some(header) = self.valid_ticket() {
+            return Ok(header);
+        }
+        let began = clock::monotonic();
+        let (header, lifetime) = self.exchange(mechanism, &user, password).await?;
+        *self.ticket.lock() = Some((header.clone(), began + lifetime.mul_f64(0.8)));
+        Ok(header)
     }
 
     async fn exchange(
@@ -212,5 +238,25 @@ fn explain_tls_error(error: io::Error) -> io::Error {
         ),
         io::ErrorKind::InvalidData => io::Error::other(format!("{NOT_AUTHENTICATED}TLS: {error}")),
         _ => error,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::FutureExt;
+
+    #[tokio::test]
+    async fn suspended_login_does_not_block_the_next() {
+        // A bound socket that does not listen refuses connections.
+        let socket = tokio::net::TcpSocket::new_v4().expect("a socket");
+        socket.bind(([127, 0, 0, 1], 0).into()).expect("a free port");
+        let url = format!("http://{}", socket.local_addr().expect("bound"));
+        let channel = Endpoint::from_shared(url).expect("a URL").connect_lazy();
+        let login = Arc::new(Login::new(channel, Some(Credentials::password("ann", "secret"))));
+        let mut suspended = Box::pin(login.authorization());
+        assert!((&mut suspended).now_or_never().is_none());
+        let second = tokio::time::timeout(Duration::from_secs(60), login.authorization()).await;
+        assert_eq!(second.expect("not blocked").expect_err("refused").code(), Code::Unavailable);
     }
 }

@@ -6,6 +6,7 @@
 use super::Table;
 use crate::clock;
 use crate::limits::{SILENCE_MAX, TABLE_FAILURE_MEMORY, TABLE_FALLBACK_CACHE_TIME, TABLE_LEADER_CACHE_TIME};
+use crate::task::in_own_task;
 use parking_lot::Mutex;
 use raftline_proto::api;
 use std::collections::BTreeMap;
@@ -60,9 +61,13 @@ impl Route {
 impl Table {
     /// Returns the address for the next request. If no broker names the leader promptly, returns any known address.
     pub(super) async fn address(&self) -> String {
-        if let Some(address) = self.route.cached() {
-            return address;
+        match self.route.cached() {
+            Some(address) => address,
+            None => in_own_task(self.clone().look_up_address()).await,
         }
+    }
+
+    async fn look_up_address(self) -> String {
         let _lookup = self.route.lookup.lock().await;
         if let Some(address) = self.route.cached() {
             return address;
