@@ -1,6 +1,6 @@
 //! Tests that consume-transform-produce loops write each result exactly once.
 
-use crate::common::three::ThreeBrokers;
+use crate::common::three::{ThreeBrokers, WAIT_MAX};
 use crate::{POLL, committed, in_time, producer, record, start, write};
 use raftline_client::*;
 use std::sync::Arc;
@@ -52,13 +52,21 @@ async fn until_committed(client: &Client, sum: u64) {
     {
         tokio::time::sleep(POLL).await;
     }
+    println!("the group has committed {sum} records");
+}
+
+/// Returns the state of the group, its transactions and the brokers, which shows why a test stalled.
+fn diagnosis(three: &ThreeBrokers) -> String {
+    let commands = ["group describe g", "transaction list", "transaction find-hanging", "partition list"];
+    let outputs = commands.map(|command| three.text(&command.split(' ').collect::<Vec<_>>()));
+    [outputs.join("\n"), three.log(1), three.log(2), three.log(3)].join("\n")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn copy_is_exact_despite_aborts_a_crash_a_rebalance_and_a_killed_broker() {
     const EACH: u64 = 150;
     let mut three = ThreeBrokers::start(3);
-    in_time(async {
+    let scenario = Box::pin(async {
         let client = Client::connect(&three.addresses, ClientConfig::default()).await.unwrap();
         client.admin().create_topic(&NewTopic::new("out").partitions(3)).await.unwrap();
         let (plain, values) =
@@ -86,11 +94,13 @@ async fn copy_is_exact_despite_aborts_a_crash_a_rebalance_and_a_killed_broker() 
         stop.store(true, Ordering::Relaxed);
         second.await.unwrap();
         restarted.await.unwrap();
+        println!("both members have left");
         for partition in 0..3 {
             assert_eq!(committed(&client, ("out", partition)).await, values);
         }
-    })
-    .await;
+    });
+    let ended = tokio::time::timeout(2 * WAIT_MAX, scenario).await;
+    assert!(ended.is_ok(), "the copy stalled:\n{}", diagnosis(&three));
 }
 
 #[tokio::test]
