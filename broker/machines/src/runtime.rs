@@ -218,7 +218,7 @@ impl<M: Machine> Runtime<M> {
             self.give_up(now, actions);
         }
         if is_due(self.reads.deadline()) {
-            self.serve_applied_reads(now, actions);
+            self.tick_reads(now, actions);
         }
         self.retry_calls(now, actions);
         let expiry = self.check_clock(now, clock_is_doubted);

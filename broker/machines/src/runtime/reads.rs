@@ -9,7 +9,7 @@
 //! acknowledged. A read at any replica also waits until the state machine has applied the leader's commit index.
 
 use super::{Action, Actions, LogRequest, Runtime, Ticket};
-use crate::limits::{APPLY_WAIT, READS_WAITING_MAX};
+use crate::limits::{APPLY_WAIT, READS_WAITING_MAX, RETRY_PAUSE_MAX};
 use crate::machine::{Freshness, Machine};
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -44,6 +44,8 @@ pub(super) struct ReplicaReads<R> {
     /// The confirmed reads that wait for the state machine, oldest first.
     confirmed: VecDeque<ConfirmedReads<R>>,
     contact: Contact,
+    /// When to check again whether this replica is up to date, after a check has failed.
+    retry_at: Option<Monotonic>,
 }
 
 struct ConfirmedReads<R> {
@@ -95,7 +97,12 @@ impl<T> Rounds<T> {
 
 impl<R> Default for ReplicaReads<R> {
     fn default() -> Self {
-        Self { rounds: Rounds::default(), confirmed: VecDeque::new(), contact: Contact::Never }
+        Self {
+            rounds: Rounds::default(),
+            confirmed: VecDeque::new(),
+            contact: Contact::Never,
+            retry_at: None,
+        }
     }
 }
 
@@ -105,7 +112,7 @@ impl<R> ReplicaReads<R> {
     }
 
     pub fn deadline(&self) -> Option<Monotonic> {
-        self.confirmed.front().map(|first| first.deadline)
+        self.confirmed.front().map(|first| first.deadline).into_iter().chain(self.retry_at).min()
     }
 
     pub fn note_contact(&mut self) {
@@ -208,12 +215,21 @@ impl<M: Machine> Runtime<M> {
             }
             None => {
                 self.reads.lose_contact();
+                self.reads.retry_at = M::FOLLOWERS_ANSWER.then_some(now.monotonic + RETRY_PAUSE_MAX);
                 actions.extend(reads.into_iter().map(|(id, _)| refuse::<M>(id)));
             }
         }
         if self.reads.rounds.is_due() {
             self.ask_barrier(actions);
         }
+    }
+
+    /// Repeats a failed check once its pause is over, and ends the reads that have waited too long.
+    pub(super) fn tick_reads(&mut self, now: Now, actions: &mut Actions<M>) {
+        if self.reads.retry_at.take_if(|at| *at <= now.monotonic).is_some() && self.feed.is_exact {
+            self.synchronise(actions);
+        }
+        self.serve_applied_reads(now, actions);
     }
 
     /// Serves the confirmed reads whose records the state machine has applied, and fails those that cannot wait.

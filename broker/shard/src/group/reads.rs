@@ -80,6 +80,10 @@ impl Group {
         }
     }
 
+    pub fn has_waiting_reads(&self) -> bool {
+        !self.barriers.is_empty()
+    }
+
     fn wait<P>(&mut self, reader: Reader, turn: &Turn<'_, P>) {
         let deadline = turn.now.monotonic + turn.config.timings.election_max * 2;
         self.barriers.push(Barrier { reader, awaits: Awaited::Leader, deadline });

@@ -46,7 +46,13 @@ impl Shard {
                 (false, true, _) => Input::PeerUp { node },
                 (true, false, _) => Input::PeerDown { node },
                 (true, true, LivenessChange::Reset) => Input::PeerReset { node },
-                _ => continue,
+                _ => {
+                    // A read that waits for this broker's feature level can be sent now.
+                    if self.groups.get(&id).is_some_and(|replica| replica.group.has_waiting_reads()) {
+                        self.dirty.insert(id);
+                    }
+                    continue;
+                }
             };
             self.touch(now, id, effects, |replica, turn| replica.step(input, turn));
         }
