@@ -14,6 +14,7 @@ pub(crate) mod produce;
 pub(crate) mod producer_snapshots;
 pub(crate) mod producers;
 pub(crate) mod retention;
+pub(crate) mod tombstone_horizon;
 pub(crate) mod transaction_index;
 pub(crate) mod transactions;
 

@@ -64,10 +64,11 @@ impl<'a> RaftStatus<'a> {
         nodes
     }
 
-    /// Returns the last entry that every replica is known to have fsynced. Exact only on the leader.
-    pub fn held_by_all(&self) -> Index {
-        let held = self.raft.peers().map(|peer| peer.matched);
-        held.fold(self.durable, Index::min)
+    /// Returns the last entry that every replica is known to have fsynced, or `None` if a follower is down or has not
+    /// confirmed its log since it returned. Exact only on the leader.
+    pub fn held_by_all(&self) -> Option<Index> {
+        let mut held = self.raft.peers().map(|peer| (peer.alive && peer.streaming).then_some(peer.matched));
+        held.try_fold(self.durable, |least, held| Some(least.min(held?)))
     }
 
     /// Returns the leader's view of its followers, sorted by node id.

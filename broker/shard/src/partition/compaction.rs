@@ -8,6 +8,7 @@ use super::Partition;
 use super::marks::{Mark, Marks};
 use super::producer_snapshots::refers_only_to_earlier_entries;
 use super::producers::SnapshotPosition;
+use super::tombstone_horizon::TombstoneHorizon;
 use crate::group::Group;
 use crate::group::context::Context;
 use crate::group::tail::TailBody;
@@ -36,6 +37,7 @@ pub(crate) struct Compaction {
     /// Samples of when the leader saw each commit index. They tell it which entries are older than
     /// `min.compaction.lag.ms`.
     ages: Marks,
+    horizon: TombstoneHorizon,
     /// The partition's `committed_bytes` when the leader last checked whether to compact.
     bytes_seen: Option<u64>,
     /// The earliest time at which the leader checks again whether to compact, if the log has grown.
@@ -238,7 +240,8 @@ impl Partition {
         };
         let here = Mark { index, end_offset, at: now.monotonic };
         // Keep tombstones during a reassignment: a replica that left may be added back with its old log.
-        let held = if context.group().is_moving() { Index::ZERO } else { status.held_by_all() };
+        let held = status.held_by_all().filter(|_| !context.group().is_moving());
+        let held = self.compaction.horizon.advance(held, now.monotonic, &context.config().timings);
         let Some((through, command)) = next_compaction(self, facts, (here, held), tail.start_offset(), now)
         else {
             self.compaction.again = next_check(self, facts, here.index, now).map(|at| at.max(soon));
@@ -258,7 +261,7 @@ fn ignored_command<P>(context: &mut Context<'_, '_, P>) {
 }
 
 /// Returns the index through which to compact and the command to propose, if a compaction is needed. `held` is the last
-/// entry that every replica is known to have.
+/// entry that no replica can lose unnoticed.
 fn next_compaction(
     partition: &mut Partition,
     facts: &CompactionFacts,
@@ -304,10 +307,11 @@ fn next_check(partition: &Partition, facts: &CompactionFacts, here: Index, now: 
         now.monotonic + millis(since.get().saturating_add(max).saturating_sub(now.wall.get()))
     });
     let age = millis(settings.delete_retention_ms);
-    // A point that is old enough but still unused is waiting for a lagging replica.
-    let patience = now.monotonic + LAGGING_REPLICA_WAIT;
-    let tombstones = compaction.points.next(age, Index::ZERO);
-    let tombstones = tombstones.map(|at| if at <= now.monotonic { patience } else { at });
+    let tombstones = compaction.points.first().map(|point| match point.at + age {
+        at if at > now.monotonic => at,
+        // A point that is old enough but still unused is waiting for the replicas.
+        _ => compaction.horizon.reaches_at(point.index).unwrap_or(now.monotonic + LAGGING_REPLICA_WAIT),
+    });
     // Records that are already old enough are waiting for the dirty ratio, not for a time.
     let ripens = ripens.filter(|at| *at > now.monotonic);
     ripens.into_iter().chain(overdue).chain(tombstones).min()

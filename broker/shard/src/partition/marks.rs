@@ -44,6 +44,11 @@ impl Marks {
         self.marks.iter().rev().find(fits).copied()
     }
 
+    /// Returns the oldest sample.
+    pub fn first(&self) -> Option<Mark> {
+        self.marks.front().copied()
+    }
+
     /// Returns when the first sampled log position above `index` will be `age` old.
     pub fn next(&self, age: Duration, index: Index) -> Option<Monotonic> {
         self.marks.iter().find(|mark| mark.index > index).map(|mark| mark.at + age)

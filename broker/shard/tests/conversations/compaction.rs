@@ -176,6 +176,22 @@ fn tombstones_are_removed_once_they_are_old_and_on_every_replica() {
     world.assert_no_alarms();
 }
 
+#[test]
+fn a_tombstone_is_kept_for_a_replica_that_lost_power_just_after_acknowledging_it() {
+    let (mut world, group) = compacted_topic(&[]);
+    update(&mut world, group);
+    world.produce(group, "b=").expect("acknowledged");
+    let away = [N1, N2, N3].into_iter().find(|node| *node != world.leader(group)).expect("one of two");
+    world.converged(group);
+    world.end(away, End::PowerCut);
+    world.run_for(Duration::from_secs(1800));
+    assert!(left(&mut world, group).contains(&(20, "b=".to_owned())), "the replica may need it again");
+    world.start(away);
+    world.run_for(Duration::from_secs(900));
+    assert_eq!(left(&mut world, group), [(18, "a=18".to_owned())]);
+    world.assert_no_alarms();
+}
+
 /// Reassigns the partition to these nodes.
 fn place(world: &mut World, replicas: &[NodeId]) {
     let (name, index, replicas) = ("state".into(), PartitionIndex(0), replicas.to_vec());

@@ -311,7 +311,10 @@ impl World {
         self.advance(self.plan.timings.commit_hint_interval * 2 + Duration::from_millis(2500));
         if self.plan.upkeep.removes_records() || self.plan.transactions.is_some() {
             // Wait for cleanup of tombstones that have just expired and segments that were just sealed.
-            self.advance(self.plan.timings.retention_interval * 4 + Duration::from_secs(2));
+            // The leader also waits, up to twice, until the replicas have recorded that they hold the tombstones.
+            let timings = self.plan.timings;
+            let recording = timings.commit_hint_interval * 2 + timings.heartbeat_timeout;
+            self.advance(timings.retention_interval * 4 + recording * 2 + Duration::from_secs(2));
         }
         if let Some(ms) = self.plan.upkeep.retention_ms_max() {
             self.advance(Duration::from_millis(ms) + self.plan.timings.clock_settle);

@@ -8,9 +8,7 @@
 
 use raftline_proto::entry::{EntryHeader, EntryKind, HEADER_BYTES};
 use raftline_proto::ids::{EntryId, GroupId, Index, NodeId, Position};
-use raftline_proto::transactions::BatchRole;
 use raftline_raft::types::Alarm;
-use raftline_shard::topic_configs::Cleanup;
 use raftline_shard::topic_configs::tables::is_table;
 use raftline_shard::types::ShardAlarm;
 use raftline_storage::segment::sequence_of;
@@ -215,8 +213,9 @@ impl World {
         for (group, voters) in groups {
             // Few logs qualify, so corrupt all that do.
             let tail = self.replaceable_tail(victim, group, &voters);
-            let may_go = |id| !self.deletes(victim, group, id) && !self.loses_membership(victim, group, id);
-            if let Some((disk, tail)) = tail.filter(|(_, tail)| may_go(tail.id)) {
+            if let Some((disk, tail)) =
+                tail.filter(|(_, tail)| !self.loses_membership(victim, group, tail.id))
+            {
                 let at = usize::try_from(tail.last_byte).expect("a small file");
                 let byte = disk.read(&tail.file).expect("it was just read")[at];
                 let flipped = byte ^ 1 << self.rng.between(0, 7);
@@ -226,20 +225,6 @@ impl World {
                 self.judge.fact(&Fact::TailCorrupted { node: victim, group, last: tail.id.index });
             }
         }
-    }
-
-    /// Returns whether an entry contains tombstones, or is a transaction marker in a compacted topic. The simulator must
-    /// not destroy such an entry on `victim`, because the other replicas may already have compacted it away. The victim
-    /// would then never get it back, and would keep the deleted or aborted records forever (docs/failures.md).
-    fn deletes(&self, victim: NodeId, group: GroupId, id: EntryId) -> bool {
-        let entries = self.views.get(&(victim, group)).map_or(&[][..], |view| &view.entries);
-        let Some(entry) = entries.iter().find(|entry| entry.id() == id) else { return false };
-        let is_compacted = self.users.image().topics.iter().any(|topic| {
-            topic.partitions.iter().any(|it| it.group == group) && Cleanup::of(&topic.configs).compacts()
-        });
-        let mut records = self.judge.checks.ledger().batch(entry.content).iter();
-        (is_compacted && matches!(entry.role, BatchRole::Marker(_)))
-            || records.any(|record| record.key.is_some() && record.value.is_none())
     }
 
     /// Returns whether the log on `victim` has a membership change at or after entry `id`. The simulator must not
