@@ -1,6 +1,7 @@
 //! Runs a campaign: a series of simulations, one per seed. Sums up their outcomes, and decides whether the campaign as
 //! a whole passes.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Mutex;
 use std::time::Duration;
@@ -24,6 +25,8 @@ pub struct Summary {
     pub counts: Counts,
     /// How often the simulations reached each of the situations that the simulator is required to cover.
     pub marks: Marks,
+    /// The lowest seed that reached each situation. A test can run that seed to cover a rare one.
+    pub first_seeds: BTreeMap<Mark, u64>,
     /// The number of trace events in all runs.
     pub events: u64,
     /// The number of observations passed to the checkers.
@@ -50,6 +53,10 @@ impl Summary {
             Verdict::Bad(violation) => self.bad.push((outcome.seed, violation.to_string())),
         }
         self.marks.add(&outcome.marks);
+        for (mark, _) in outcome.marks.counts().filter(|(_, count)| *count > 0) {
+            let first = self.first_seeds.entry(mark).or_insert(outcome.seed);
+            *first = outcome.seed.min(*first);
+        }
         self.events += outcome.events;
         self.facts += outcome.facts;
         self.elapsed += outcome.elapsed;
@@ -146,7 +153,12 @@ impl fmt::Display for Summary {
             self.elapsed_moving_corrupt.as_secs()
         )?;
         writeln!(formatter, "trace hash of all: {:016x}", self.hash)?;
-        write!(formatter, "marks:\n{}", self.marks)
+        writeln!(formatter, "marks:")?;
+        self.marks.counts().try_for_each(|(mark, count)| {
+            let first =
+                self.first_seeds.get(&mark).map_or(String::new(), |seed| format!("  first in seed {seed}"));
+            writeln!(formatter, "  {:<28} {count:>9}{first}", format!("{mark:?}"))
+        })
     }
 }
 

@@ -1,8 +1,6 @@
 //! Coverage marks: counters of the situations that the simulator must exercise. A series of seeds passes only if each
 //! situation occurs at least once.
 
-use std::fmt;
-
 /// A situation that the simulator is expected to exercise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Mark {
@@ -369,6 +367,11 @@ impl Marks {
         self.0[mark as usize]
     }
 
+    /// Returns every situation with its count.
+    pub fn counts(&self) -> impl Iterator<Item = (Mark, u64)> {
+        ALL.into_iter().zip(self.0)
+    }
+
     /// Adds the counters of another run.
     pub fn add(&mut self, other: &Self) {
         for (mine, theirs) in self.0.iter_mut().zip(other.0) {
@@ -380,15 +383,6 @@ impl Marks {
     #[must_use]
     pub fn missed(&self) -> Vec<Mark> {
         ALL.into_iter().filter(|mark| self.count(*mark) == 0).collect()
-    }
-}
-
-impl fmt::Display for Marks {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for mark in ALL {
-            writeln!(formatter, "  {:<28} {:>9}", format!("{mark:?}"), self.count(mark))?;
-        }
-        Ok(())
     }
 }
 

@@ -8,13 +8,13 @@ use raftline_sim::run::{self, TraceDetail};
 /// The number of seeds that reaches the common coverage marks. Two cores run them in a few minutes.
 const SMOKE_SEEDS: u64 = 230;
 
-/// A seed that reaches the rare mark `SplitRestarted`.
-const RESTARTED_SPLIT: u64 = 100_014;
+/// Seeds that reach the rare marks `SplitRestarted` and `QueueFenced`. A longer campaign prints a seed for each mark.
+const RARE_SEEDS: [u64; 2] = [100_014, 100_040];
 
 #[test]
 fn a_short_campaign_upholds_every_property() {
     let threads = std::thread::available_parallelism().map_or(1, NonZero::get);
-    let seeds = (0..SMOKE_SEEDS).chain([RESTARTED_SPLIT]);
+    let seeds = (0..SMOKE_SEEDS).chain(RARE_SEEDS);
     let summary = campaign::campaign(seeds, threads, OnBad::Stop, |_, _| {});
     println!("{summary}");
     if let Some(complaint) = summary.failure_reason() {
