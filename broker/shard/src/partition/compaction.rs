@@ -310,7 +310,7 @@ fn next_check(partition: &Partition, facts: &CompactionFacts, here: Index, now: 
     let tombstones = compaction.points.first().map(|point| match point.at + age {
         at if at > now.monotonic => at,
         // A point that is old enough but still unused is waiting for the replicas.
-        _ => compaction.horizon.reaches_at(point.index).unwrap_or(now.monotonic + LAGGING_REPLICA_WAIT),
+        _ => compaction.horizon.next_step(point.index).unwrap_or(now.monotonic + LAGGING_REPLICA_WAIT),
     });
     // Records that are already old enough are waiting for the dirty ratio, not for a time.
     let ripens = ripens.filter(|at| *at > now.monotonic);

@@ -20,6 +20,8 @@ use raftline_proto::time::Monotonic;
 pub(crate) struct TombstoneHorizon {
     /// The last entry that every replica held, and the time from which they have all recorded that.
     sample: Option<(Index, Monotonic)>,
+    /// The last entry that every replica held at the latest check, which may be later than the sample.
+    latest: Index,
 }
 
 impl TombstoneHorizon {
@@ -30,6 +32,7 @@ impl TombstoneHorizon {
             self.sample = None;
             return Index::ZERO;
         };
+        self.latest = held;
         match self.sample {
             Some((_, recorded)) if now < recorded => Index::ZERO,
             before => {
@@ -39,9 +42,9 @@ impl TombstoneHorizon {
         }
     }
 
-    /// Returns when [`Self::advance`] can return `index`, or `None` if a replica was offline or lacked that entry.
-    pub fn reaches_at(&self, index: Index) -> Option<Monotonic> {
-        self.sample.filter(|(held, _)| *held >= index).map(|(_, recorded)| recorded)
+    /// Returns when the horizon can next move toward `index`, or `None` if a replica was offline or lacked that entry.
+    pub fn next_step(&self, index: Index) -> Option<Monotonic> {
+        self.sample.filter(|_| self.latest >= index).map(|(_, recorded)| recorded)
     }
 }
 
@@ -49,4 +52,22 @@ impl TombstoneHorizon {
 /// default retention interval also covers a checkpoint of the journal.
 fn recording_time(timings: &Timings) -> Duration {
     (timings.commit_hint_interval * 2 + timings.heartbeat_timeout).max(timings.retention_interval)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_entry_after_the_sample_is_reached_in_two_steps() {
+        let (mut horizon, timings, start) =
+            (TombstoneHorizon::default(), Timings::default(), Monotonic::ZERO);
+        horizon.advance(Some(Index(3)), start, &timings);
+        assert_eq!(horizon.next_step(Index(9)), None, "a replica lags");
+        assert_eq!(horizon.advance(Some(Index(9)), start + Duration::from_secs(1), &timings), Index::ZERO);
+        for reached in [Index(3), Index(9)] {
+            let at = horizon.next_step(Index(9)).expect("every replica holds the entry");
+            assert_eq!(horizon.advance(Some(Index(9)), at, &timings), reached);
+        }
+    }
 }
