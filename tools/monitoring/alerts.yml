@@ -29,7 +29,7 @@ groups:
         labels: { severity: critical, job: "raftline" }
         annotations:
           summary: "The cluster has no reachable controller, so topics, users and ACLs cannot be changed."
-          description: "A controller can be elected only while a majority of the metadata quorum is running. Start the brokers that are down. If too many of them are permanently lost, preview a recovery with `raftline cluster recover --dry-run`."
+          description: "Electing a controller needs a majority of the brokers that vote on metadata. Start the brokers that are down. If too many are permanently lost, preview a recovery with `raftline cluster recover --dry-run`."
       - alert: RaftlinePartitionsLeaderless
         expr: "min by (job) (raftline_partitions_leaderless{job=\"raftline\"}) > 0"
         for: 1m
@@ -105,22 +105,22 @@ groups:
         for: 15m
         labels: { severity: warning, job: "raftline" }
         annotations:
-          summary: "The oldest unfinished record of share group {{ $labels.group }} is more than an hour old."
-          description: "Run `raftline share describe GROUP`. If the group has no members, or its backlog grows, start more workers before retention deletes the records. If the records in flight and the delayed ones add up to `share.partition.max.record.locks`, raise that config with `raftline share alter`. The age includes delays, so raise the alert's threshold for a group that delays records for longer than an hour."
+          summary: "Share group {{ $labels.group }} has not finished processing a record that is over an hour old."
+          description: "Run `raftline share describe GROUP`. If the group has no members, or its backlog grows, start more consumers before retention deletes the records. If a partition's in-flight and delayed records together reach `share.partition.max.record.locks`, raise that config with `raftline share alter`. If the group delays records for over an hour on purpose, raise the alert's threshold."
       - alert: RaftlineDeadLettersStuck
         expr: "raftline_share_group_pending_dead_letters{job=\"raftline\"} > 0"
         for: 10m
         labels: { severity: warning, job: "raftline" }
         annotations:
           summary: "Share group {{ $labels.group }} has {{ $value }} dead letters that are not written yet."
-          description: "`raftline share configs GROUP` names the dead-letter topic. It must exist, have a leader, and have `errors.deadletterqueue.group.enable=true`; `raftline share alter GROUP --create-dlq` creates it. The leaders of the group's partitions log the cause. After a leader change, the letters are written once a worker fetches. Until then their records count towards the limit on unfinished records, at which the group stops reading."
+          description: "`raftline share configs GROUP` names the dead-letter topic. That topic must exist, have a leader, and have `errors.deadletterqueue.group.enable=true`; `raftline share alter GROUP --create-dlq` creates it. If a write to that topic fails, the leader of the source partition logs why. After a leader change, writing resumes when a consumer fetches. Waiting dead letters count toward `share.partition.max.record.locks`; at that limit, the group stops reading the partition."
       - alert: RaftlineLastStableOffsetStuck
         expr: "raftline_oldest_transaction_age_seconds{job=\"raftline\"} > raftline_transaction_timeout_max_seconds{job=\"raftline\"}"
         for: 5m
         labels: { severity: critical, job: "raftline" }
         annotations:
           summary: "A transaction on {{ $labels.instance }} has been open for longer than the maximum transaction timeout, so `read_committed` consumers cannot read past it."
-          description: "The metric `raftline_topic_oldest_transaction_age_seconds` names the topic. Run `raftline cluster health`: while a partition of `__transaction_state` has no leader, its transactions cannot end. Otherwise run `raftline transaction find-hanging`, and then the abort commands that it prints. If it finds nothing, look for the transaction with `raftline transaction list --state Ongoing`, and end it with `raftline transaction abort ID`."
+          description: "The metric `raftline_topic_oldest_transaction_age_seconds` names the topic. Check with `raftline cluster health` that every partition of `__transaction_state` has a leader; transactions cannot end without one. Then run `raftline transaction find-hanging`, and the abort commands that it prints. If it prints none, find the transaction with `raftline transaction list --state Ongoing`, and run `raftline transaction abort ID`."
       - alert: RaftlineAuditStalled
         expr: "raftline_audit_events_waiting{job=\"raftline\"} > 0"
         for: 5m

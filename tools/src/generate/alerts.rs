@@ -87,9 +87,9 @@ const ALERTS: &[Alert] = &[
         minutes: 1,
         severity: CRITICAL,
         summary: "The cluster has no reachable controller, so topics, users and ACLs cannot be changed.",
-        remedy: "A controller can be elected only while a majority of the metadata quorum is running. Start \
-            the brokers that are down. If too many of them are permanently lost, preview a recovery with \
-            `raftline cluster recover --dry-run`.",
+        remedy: "Electing a controller needs a majority of the brokers that vote on metadata. Start the \
+            brokers that are down. If too many are permanently lost, preview a recovery with `raftline cluster \
+            recover --dry-run`.",
     },
     Alert {
         name: "PartitionsLeaderless",
@@ -195,11 +195,11 @@ const ALERTS: &[Alert] = &[
         query: "raftline_share_group_oldest_record_age_seconds{JOB} > 3600",
         minutes: 15,
         severity: WARNING,
-        summary: "The oldest unfinished record of share group {{ $labels.group }} is more than an hour old.",
-        remedy: "Run `raftline share describe GROUP`. If the group has no members, or its backlog grows, start more \
-            workers before retention deletes the records. If the records in flight and the delayed ones add up to \
-            `share.partition.max.record.locks`, raise that config with `raftline share alter`. The age \
-            includes delays, so raise the alert's threshold for a group that delays records for longer than an hour.",
+        summary: "Share group {{ $labels.group }} has not finished processing a record that is over an hour old.",
+        remedy: "Run `raftline share describe GROUP`. If the group has no members, or its backlog grows, start \
+            more consumers before retention deletes the records. If a partition's in-flight and delayed \
+            records together reach `share.partition.max.record.locks`, raise that config with `raftline share \
+            alter`. If the group delays records for over an hour on purpose, raise the alert's threshold.",
     },
     Alert {
         name: "DeadLettersStuck",
@@ -207,11 +207,11 @@ const ALERTS: &[Alert] = &[
         minutes: 10,
         severity: WARNING,
         summary: "Share group {{ $labels.group }} has {{ $value }} dead letters that are not written yet.",
-        remedy: "`raftline share configs GROUP` names the dead-letter topic. It must exist, have a leader, and have \
-            `errors.deadletterqueue.group.enable=true`; `raftline share alter GROUP --create-dlq` creates it. The \
-            leaders of the group's partitions log the cause. After a leader change, the letters are written once a \
-            worker fetches. Until then their records count towards the limit on unfinished records, at which the \
-            group stops reading.",
+        remedy: "`raftline share configs GROUP` names the dead-letter topic. That topic must exist, have a \
+            leader, and have `errors.deadletterqueue.group.enable=true`; `raftline share alter GROUP \
+            --create-dlq` creates it. If a write to that topic fails, the leader of the source partition logs \
+            why. After a leader change, writing resumes when a consumer fetches. Waiting dead letters count \
+            toward `share.partition.max.record.locks`; at that limit, the group stops reading the partition.",
     },
     Alert {
         name: "LastStableOffsetStuck",
@@ -220,11 +220,11 @@ const ALERTS: &[Alert] = &[
         severity: CRITICAL,
         summary: "A transaction on {{ $labels.instance }} has been open for longer than the maximum transaction \
             timeout, so `read_committed` consumers cannot read past it.",
-        remedy: "The metric `raftline_topic_oldest_transaction_age_seconds` names the topic. Run `raftline cluster \
-            health`: while a partition of `__transaction_state` has no leader, its transactions cannot end. \
-            Otherwise run `raftline transaction find-hanging`, and then the abort commands that it prints. If it \
-            finds nothing, look for the transaction with `raftline transaction list --state Ongoing`, and end it \
-            with `raftline transaction abort ID`.",
+        remedy: "The metric `raftline_topic_oldest_transaction_age_seconds` names the topic. Check with \
+            `raftline cluster health` that every partition of `__transaction_state` has a leader; transactions \
+            cannot end without one. Then run `raftline transaction find-hanging`, and the abort commands that \
+            it prints. If it prints none, find the transaction with `raftline transaction list --state \
+            Ongoing`, and run `raftline transaction abort ID`.",
     },
     Alert {
         name: "AuditStalled",
