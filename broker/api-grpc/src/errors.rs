@@ -257,8 +257,8 @@ pub(crate) fn fetch(place: PartitionName<'_>, found: &FetchError) -> Error {
             ..error(
                 ErrorCode::OffsetOutOfRange,
                 format!(
-                    "offset out of range: {place} has offsets {start_offset} up to {high_watermark}, so offset \
-                     {asked} cannot be read"
+                    "offset out of range: {place} has log start offset {start_offset} and high watermark \
+                     {high_watermark}, so offset {asked} cannot be read"
                 ),
             )
         },

@@ -174,8 +174,6 @@ fn too_many_topics() -> Error {
     let max = limits::METADATA_TOPICS_MAX;
     errors::error(
         ErrorCode::LimitExceeded,
-        format!(
-            "more than {max} topics in one request: split the request, or name no topics to get all of them"
-        ),
+        format!("the request names more than {max} topics: split it, or name no topics to get all of them"),
     )
 }

@@ -61,8 +61,10 @@ impl RedisTables for RedisService {
                 Some(reply) if replies.len() + reply.len() <= REPLY_BYTES_MAX => {
                     replies.extend_from_slice(&reply)
                 }
-                Some(_) => replies
-                    .extend_from_slice(&error_reply("ERR the command ran, but the replies exceed 64 MiB")),
+                Some(_) => replies.extend_from_slice(&error_reply(
+                    "ERR the command ran, but its reply was dropped, because the replies to one \
+                     request may total at most 64 MiB",
+                )),
                 None => self.0.tables.advance(&mut table, &mut pipeline, &|_| true).await,
             }
         }
@@ -111,7 +113,9 @@ impl RedisService {
         let (context, name) =
             (context(request)?, request.metadata().get(TABLE_HEADER).and_then(|it| it.to_str().ok()));
         let name = name.ok_or_else(|| {
-            Status::invalid_argument(format!("name the table in the header {TABLE_HEADER}"))
+            Status::invalid_argument(format!(
+                "the request names no Redis table: set the header {TABLE_HEADER}"
+            ))
         })?;
         self.0.admission.require(&context, operation, Resource::topic(name)).map_err(denial_status)?;
         Ok((context, self.0.tables.redis_table(name, None).map_err(|error| of_opening(name, error))?))
@@ -123,13 +127,18 @@ fn parse(mut encoded: &[u8], table: &RedisTable) -> Result<(Pipeline, [bool; 2])
     let (mut pipeline, mut arguments, mut reads, mut writes) =
         (Pipeline::default(), Vec::new(), false, false);
     while !encoded.is_empty() {
-        let rest = split_command(encoded, &mut arguments).filter(|_| pipeline.len() < COMMANDS_MAX);
-        let rest = rest
-            .ok_or_else(|| Status::invalid_argument("send at most 10,000 commands, each as a RESP array"))?;
-        let command =
-            arguments.first().and_then(|name| commands::find(name)).filter(|it| it.accepts(arguments.len()));
+        if pipeline.len() >= COMMANDS_MAX {
+            return Err(Status::invalid_argument("the request has more than 10,000 commands: split it"));
+        }
+        let rest = split_command(encoded, &mut arguments)
+            .ok_or_else(|| Status::invalid_argument("a command in the request is not a valid RESP array"))?;
+        let known = arguments.first().and_then(|name| commands::find(name));
+        let command = known.filter(|it| it.accepts(arguments.len()));
         match command.map(|command| (command.access_for(&arguments), table.route(command, &arguments))) {
-            None => pipeline.push_error("ERR unknown data command, or wrong number of arguments"),
+            None if known.is_some() => pipeline.push_error("ERR wrong number of arguments for the command"),
+            None => pipeline.push_error(
+                "ERR unknown command: the gRPC API accepts only Redis commands that read or write keys",
+            ),
             Some((_, None)) => pipeline.push_error(CROSS_SLOT),
             Some((access, Some(route))) => {
                 (reads, writes) = (reads || access != Access::Write, writes || access != Access::Read);

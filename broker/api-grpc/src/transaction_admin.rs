@@ -112,7 +112,7 @@ pub(crate) async fn abort_in_partition(
     let find_open = || async {
         let open =
             producers(broker, place).await?.into_iter().find(|it| it.producer.id == id && it.open.is_some());
-        open.ok_or_else(|| refuse("has no open transaction there"))
+        open.ok_or_else(|| refuse("has no open transaction in that partition"))
     };
     let open = find_open().await?;
     if !request.force {
@@ -123,8 +123,9 @@ pub(crate) async fn abort_in_partition(
         };
         if is_coordinated(broker, id, &partition).await? || start(&find_open().await?) != start(&open) {
             return Err(refuse(
-                "has a transaction that its coordinator will end. Find its id with `raftline transaction list`, and \
-                 abort it with `raftline transaction abort ID`",
+                "has a transaction that is not hanging: its coordinator will end it. To abort it now, \
+                 find the transactional id with `raftline transaction list`, and run `raftline \
+                 transaction abort ID`",
             ));
         }
     }
@@ -135,7 +136,7 @@ pub(crate) async fn abort_in_partition(
             ErrorCode::TimedOut,
             format!("the abort marker may or may not have been written to {place}: try again"),
         )),
-        Err(_) => Err(refuse("has ended its transaction there meanwhile")),
+        Err(_) => Err(refuse("has already ended its transaction in that partition")),
     }
 }
 

@@ -101,7 +101,8 @@ fn producer(identity: Option<ProducerIdentity>) -> Result<Producer, Error> {
         i64::try_from(id).is_ok().then_some(Producer { id: ProducerId(id), epoch })
     });
     valid.ok_or_else(|| {
-        let text = "the producer's id and epoch are missing or out of range: use those of the last response";
+        let text = "the producer id or epoch is missing or out of range: use the values from the transaction \
+             coordinator's last response";
         errors::error(ErrorCode::InvalidRequest, text)
     })
 }

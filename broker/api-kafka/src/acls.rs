@@ -160,7 +160,7 @@ fn matching(
 ) -> Result<Vec<Acl>, KafkaError> {
     let access = access.as_ref().map_err(Clone::clone)?;
     if codes.iter().any(|code| *code < ANY) {
-        return Err(invalid("a field of the filter is UNKNOWN: use ANY or a specific value"));
+        return Err(invalid("a field of the ACL filter has the value UNKNOWN: use ANY or a specific value"));
     }
     // A filter with a value that no ACL can have matches nothing.
     let Some(filter) = filter(codes, texts) else { return Ok(Vec::new()) };

@@ -106,7 +106,7 @@ async fn elect_one(
     let leader = listener.broker.view.leader(partition.group).and_then(|known| known.leader);
     if is_unclean {
         return match leader {
-            Some(_) => refused(ErrorCode::ElectionNotNeeded, "the partition has a leader"),
+            Some(_) => refused(ErrorCode::ElectionNotNeeded, "the partition already has a leader"),
             None => refused(
                 ErrorCode::EligibleLeadersNotAvailable,
                 "no leader can be elected until a majority of the replicas is up. Raftline does not perform \

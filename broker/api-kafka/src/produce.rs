@@ -352,9 +352,10 @@ fn error_message(found: &ProduceError) -> String {
              batch, so the batch may or may not have been written"
                 .into()
         }
-        ProduceError::UnknownGroup | ProduceError::NotLeader { .. } | ProduceError::Stopping => {
-            "another broker leads this partition".into()
+        ProduceError::UnknownGroup | ProduceError::NotLeader { .. } => {
+            "this broker does not lead the partition".into()
         }
+        ProduceError::Stopping => "the broker is stopping".into(),
     }
 }
 

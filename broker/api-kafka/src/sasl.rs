@@ -73,7 +73,9 @@ impl SaslSession {
     pub(crate) fn is_bare(&mut self) -> Result<bool, CloseReason> {
         self.frames = if self.serves() { 0 } else { self.frames + 1 };
         if self.frames > LOGIN_REQUESTS_MAX {
-            return Err(self.reject("the client sent too many requests without a login"));
+            return Err(
+                self.reject("the client sent too many requests before completing SASL authentication")
+            );
         }
         Ok(matches!(self.state, SaslState::Exchanging { is_bare: true, .. }))
     }
@@ -181,7 +183,7 @@ impl SaslSession {
         let (answer, login) = self.broker.admission.sasl_step(&request, exchange, message).await?;
         if let Some(login) = login {
             if self.logged_in_by.replace(*mechanism).is_some() && login.principal != self.client.principal {
-                let why = "a connection cannot change its user";
+                let why = "reauthentication must use the same user as the connection's first login";
                 self.broker.admission.reject_unauthenticated(&request, why);
                 return Err(LoginError::Refused(why.to_owned()));
             }

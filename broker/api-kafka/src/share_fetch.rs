@@ -150,12 +150,14 @@ fn verdicts(batches: &[AcknowledgementBatch], may_renew: bool) -> Result<Vec<Ack
     let mut runs = Vec::new();
     for AcknowledgementBatch { first_offset, last_offset, types } in batches {
         let bounds = u64::try_from(*first_offset).ok().zip(u64::try_from(*last_offset).ok());
-        let fits = |(first, last): &(u64, u64)| {
-            first <= last && (types.len() == 1 || types.len() as u64 == last - first + 1)
-        };
-        let (mut first, last) = bounds
-            .filter(fits)
-            .ok_or_else(|| invalid("an acknowledgement batch needs one type, or one type per offset"))?;
+        let (mut first, last) = bounds.filter(|(first, last)| first <= last).ok_or_else(|| {
+            invalid("an acknowledgement batch's first offset must be between 0 and its last offset")
+        })?;
+        if types.len() != 1 && types.len() as u64 != last - first + 1 {
+            return Err(invalid(
+                "an acknowledgement batch needs either one acknowledgement type, or one type per offset",
+            ));
+        }
         for run in types.chunk_by(|one, next| one == next) {
             let verdict = match run[0] {
                 0 => Verdict::Gap,
@@ -163,11 +165,8 @@ fn verdicts(batches: &[AcknowledgementBatch], may_renew: bool) -> Result<Vec<Ack
                 2 => Verdict::Release(None),
                 3 => Verdict::Reject,
                 4 if may_renew => Verdict::Renew,
-                _ => {
-                    return Err(invalid(
-                        "the acknowledgement type is unknown, or renews a lock without IsRenewAck",
-                    ));
-                }
+                4 => return Err(invalid("a RENEW acknowledgement needs a request with IsRenewAck set")),
+                _ => return Err(invalid("the acknowledgement type is unknown")),
             };
             if runs.len() >= SHARE_ACKNOWLEDGEMENTS_MAX {
                 return Err(invalid("the request acknowledges more records than a consumer can hold"));

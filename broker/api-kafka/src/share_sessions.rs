@@ -67,7 +67,10 @@ impl ShareSessions {
         }
         let open = sessions.get_mut(&key).ok_or_else(not_found)?;
         if open.epoch != request.session_epoch {
-            let why = format!("the share session expects epoch {}: open a new session", open.epoch);
+            let why = format!(
+                "the request has the wrong share session epoch (expected {}): open a new share session",
+                open.epoch
+            );
             return Err(ShareError::new(ErrorCode::InvalidShareSessionEpoch, why));
         }
         open.epoch = open.epoch.checked_add(1).unwrap_or(1);

@@ -174,7 +174,8 @@ pub(crate) fn subcommand(args: &[&[u8]]) -> String {
 pub(crate) fn unknown_subcommand(args: &[&[u8]]) -> Refusal {
     let (command, word) = (shown(args[0]).to_ascii_uppercase(), shown(args[1]));
     format!(
-        "ERR unknown subcommand or wrong number of arguments for '{word}'. Raftline supports only a part of {command}"
+        "ERR unknown subcommand or wrong number of arguments for '{word}'. Raftline supports only some \
+         {command} subcommands"
     )
 }
 

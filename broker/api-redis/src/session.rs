@@ -116,7 +116,8 @@ impl Session {
         let route = table.route(command, args).ok_or(CROSS_SLOT)?;
         if route.concerns_all_keys && table.is_sharded && self.transaction.is_open() {
             return Err(
-                "ERR in a sharded table, a transaction cannot contain a command that concerns all keys"
+                "ERR in a sharded table, a transaction cannot contain a command that covers all keys, \
+                 such as SCAN or FLUSHALL"
                     .into(),
             );
         }

@@ -133,7 +133,8 @@ impl RecoveryCheck {
         };
         Some(format!(
             "{topic}/{index} was not recovered, because {reason}. Check that you can reach that broker \
-             from this machine, so that the command takes it into account. Then run the command again"
+             from this machine, so that the command can consider that broker's copy. Then run the command \
+             again"
         ))
     }
 
@@ -169,7 +170,8 @@ fn better_copy(copies: &BTreeMap<NodeId, CopyState>, survivor: NodeId) -> Option
             (*last > kept).then(|| format!("broker {node} has a more complete copy"))
         }
         CopyState::Unknown => Some(format!(
-            "broker {node} is still loading its copy of the partition, or hangs (if so, stop it first)"
+            "broker {node} is still loading its copy of the partition, or hangs (if it hangs, stop that \
+             broker first)"
         )),
         CopyState::Unsupported => (kept == (0, 0)).then(|| format!("broker {node} still has a usable copy")),
         CopyState::Unusable => None,

@@ -213,8 +213,8 @@ impl Tables {
             }
         }
         if is_nearly_full(self.memory.content_bytes(), self.memory.growth_limit_bytes()) {
-            let text = "the tables on this broker have used over 90 % of the memory for their keys. Delete keys, or \
-                raise --table-memory, before writes are rejected";
+            let text = "the tables on this broker have used over 90 % of the memory available for their keys. \
+                 Writes are rejected when that memory is full: delete keys, or raise --table-memory";
             warnings.insert(text.to_owned());
         }
         warnings

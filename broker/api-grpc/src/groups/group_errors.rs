@@ -13,9 +13,9 @@ pub(super) fn refusal(group: &str, found: &GroupError) -> Error {
         GroupError::CoordinatorLoadInProgress => error(
             ErrorCode::Busy,
             format!(
-                "group `{group}` was not changed, because its coordinator is starting or overloaded, or the \
-                 brokers' disks are full. Try again in a moment. If this persists, run `raftline cluster \
-                 health`"
+                "the request had no effect, because the coordinator of group `{group}` is starting or \
+                 overloaded, or the brokers' disks are full. Try again in a moment. If this persists, run \
+                 `raftline cluster health`"
             ),
         ),
         GroupError::CoordinatorNotAvailable => error(
@@ -97,8 +97,8 @@ pub(super) fn other_protocol(group: &str) -> Error {
     error(
         ErrorCode::GroupTypeMismatch,
         format!(
-            "group `{}` has members that use Kafka's classic group protocol, or had them a moment ago: stop them \
-             first, or use another group",
+            "group `{}` has, or just had, members that use Kafka's classic group protocol: stop those \
+             members first, or use another group",
             display_name(group)
         ),
     )

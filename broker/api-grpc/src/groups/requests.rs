@@ -146,8 +146,11 @@ pub(crate) async fn consumer_group_heartbeat(
     host: String,
 ) -> Result<ConsumerGroupHeartbeatReply, Error> {
     let group = request.group;
-    if request.member_id.is_empty() || request.rebalance_timeout_ms == 0 {
-        let text = "a heartbeat needs the member's id and a rebalance timeout of at least 1 ms: set both";
+    if request.member_id.is_empty() {
+        return Err(errors::error(ErrorCode::InvalidRequest, "the heartbeat has no member_id"));
+    }
+    if request.rebalance_timeout_ms == 0 {
+        let text = "the heartbeat's rebalance_timeout_ms is 0, but must be at least 1";
         return Err(errors::error(ErrorCode::InvalidRequest, text));
     }
     let joins = request.member_epoch == 0;

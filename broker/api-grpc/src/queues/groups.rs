@@ -105,7 +105,7 @@ pub(super) async fn reset(broker: &Broker, request: pb::ResetShareGroupRequest) 
             let place = PartitionName { topic: name, partition: *partition };
             return Err(errors::unknown_partition(place, topic.partitions.len()));
         }
-        i64::try_from(*offset).map_err(|_| invalid("a start offset has at most 63 bits"))?;
+        i64::try_from(*offset).map_err(|_| invalid("a start offset exceeds the maximum of 2^63 - 1"))?;
         starts.push((Partition::new(topic.id, partition.cast_signed()), *offset));
     }
     if starts.is_empty() {

@@ -61,7 +61,9 @@ async fn run(
     }));
     let group = match requests.next().await.transpose()?.map(|(message, _)| message.request) {
         Some(Some(Request::Group(group))) => group,
-        Some(_) => return Err(Status::invalid_argument("the stream's first request must name the group")),
+        Some(_) => {
+            return Err(Status::invalid_argument("the stream's first request must name the share group"));
+        }
         None => return Ok(()),
     };
     let session = broker.shares.open_session(&group);
@@ -92,8 +94,18 @@ async fn run(
                         let applying = pin!(async { consumer.acknowledge(&context, request, admitted) });
                         waiting.push(broker.admission.metered(&context, applying).await?);
                     }
-                    Some(Request::Fetch(_) | Request::Group(_)) | None => {
-                        let why = "the request is empty, names the group again, or fetches while a fetch is unanswered";
+                    Some(Request::Fetch(_)) => {
+                        let why = "a stream can run only one fetch at a time: wait for the previous fetch's \
+                                   reply, or cancel that fetch";
+                        return Err(Status::invalid_argument(why));
+                    }
+                    Some(Request::Group(_)) => {
+                        let why = "only the stream's first request may name the share group: open a new \
+                                   stream for another group";
+                        return Err(Status::invalid_argument(why));
+                    }
+                    None => {
+                        let why = "the request is empty: set `fetch`, `cancel_fetch` or `acknowledge`";
                         return Err(Status::invalid_argument(why));
                     }
                 }
@@ -137,9 +149,13 @@ impl<'a> Consumer<'a> {
         request: &pb::Fetch,
         admitted: Admitted,
     ) -> Result<BoxFuture<'a, pb::Fetched>, Status> {
-        if request.max_records == 0 || request.partitions.len() > QUEUE_FETCH_PARTITIONS_MAX {
+        if request.max_records == 0 {
+            return Err(Status::invalid_argument("the fetch's max_records is 0, but must be at least 1"));
+        }
+        if request.partitions.len() > QUEUE_FETCH_PARTITIONS_MAX {
             return Err(Status::invalid_argument(format!(
-                "a fetch needs a max_records of at least 1, and at most {QUEUE_FETCH_PARTITIONS_MAX} partitions"
+                "the fetch names {} partitions, but the limit is {QUEUE_FETCH_PARTITIONS_MAX}",
+                request.partitions.len()
             )));
         }
         let mut partitions =
@@ -251,10 +267,12 @@ impl<'a> Consumer<'a> {
 }
 
 fn decode_partition(named: &pb::QueuePartition) -> Result<Partition, Status> {
-    let parts = u128::from_str_radix(&named.topic_id, 16).ok().zip(i32::try_from(named.partition).ok());
-    parts.map(|(id, index)| Partition::new(TopicId(id), index)).ok_or_else(|| {
-        Status::invalid_argument("a partition needs its topic's id in hex, and a number of at most 31 bits")
-    })
+    let id = u128::from_str_radix(&named.topic_id, 16).map_err(|_| {
+        Status::invalid_argument("the topic_id is missing or invalid: expected 32 hexadecimal digits")
+    })?;
+    let index = i32::try_from(named.partition)
+        .map_err(|_| Status::invalid_argument("the partition number exceeds the maximum of 2^31 - 1"))?;
+    Ok(Partition::new(TopicId(id), index))
 }
 
 fn decode_verdict(acknowledgement: &pb::Acknowledgement) -> Result<Verdict, Status> {

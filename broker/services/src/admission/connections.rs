@@ -60,7 +60,7 @@ impl Admission {
 
     /// Counts an unauthenticated connection, from a client or a broker. Returns `None` if it must be closed.
     pub fn admit_unauthenticated(&self, client: &RequestContext) -> Option<ConnectionPermit> {
-        const LIMIT: &str = "too many connections from this IP address have not logged in";
+        const LIMIT: &str = "this IP address has too many connections that have not logged in yet";
         let max = of_listener(&self.security.config.connections.count_per_address, client)
             .unwrap_or(UNPROVEN_CONNECTIONS_MAX)
             .max(UNPROVEN_CONNECTIONS_MIN);

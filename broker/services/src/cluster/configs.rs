@@ -124,8 +124,8 @@ impl Cluster {
             return Ok(());
         }
         let text = format!(
-            "cordoned.log.dirs must be *, empty, or the log.dirs path of broker {node}. To set the path, \
-             send the request directly to broker {node}"
+            "cordoned.log.dirs must be *, empty, or the log.dirs path of broker {node}. A path is \
+             accepted only if the request is sent directly to broker {node}"
         );
         Err(refused(Reason::InvalidConfig, text))
     }

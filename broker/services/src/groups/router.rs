@@ -174,8 +174,8 @@ impl GroupRouter {
                 };
                 tracing::debug!(broker = %node, ?status, "the group's coordinator did not answer");
                 let text = format!(
-                    "broker {node}, the coordinator of group `{}`, did not answer, so the request may or may not \
-                     have taken effect: check, then try again",
+                    "broker {node}, the coordinator of group `{}`, did not answer, so the request may or \
+                     may not have taken effect: check the group's state, then try again",
                     DisplayName(group)
                 );
                 Attempt::Decided(Err(Refused { reason: Reason::OutcomeUnknown, text, leader: None }))

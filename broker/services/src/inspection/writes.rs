@@ -85,9 +85,10 @@ impl Inspection {
             DeleteError::OffsetOutOfRange { high_watermark, .. } => {
                 rejected(format!("the partition ends at offset {high_watermark}"))
             }
-            DeleteError::CompactedOnly => {
-                rejected("the topic is only compacted. Add `delete` to its cleanup.policy first")
-            }
+            DeleteError::CompactedOnly => rejected(
+                "the topic is only compacted (cleanup.policy=compact). Add `delete` to its \
+                 cleanup.policy first",
+            ),
             DeleteError::Busy | DeleteError::Stopping => rejected(BUSY),
             DeleteError::LeadershipLost { .. } | DeleteError::TimedOut => WriteFailure::Unknown,
         })

@@ -482,7 +482,9 @@ pub(crate) const METRICS: [MetricKey; 110] = [
         "raftline_table_bytes",
         Gauge,
         &["table"],
-        "Bytes that count against the table's quota; for a sharded table, those of its largest region on this broker. Only the largest tables get series.",
+        "Bytes that count against a table's quota. For a sharded Redis table, the value is for its \
+         largest region (partition) on this broker. Only the largest tables are reported, up to \
+         --metrics-series-max.",
     ),
     key(
         "raftline_redis_commands",
@@ -490,7 +492,7 @@ pub(crate) const METRICS: [MetricKey; 110] = [
         &[],
         "Redis commands that this broker has passed to a table. A transaction counts once.",
     ),
-    key("raftline_region_splits", Counter, &[], "Region splits that this broker has completed."),
+    key("raftline_region_splits", Counter, &[], "Redis table regions (partitions) split by this broker."),
     key("raftline_table_quota_bytes", Gauge, &["table"], "The table's raftline.table.quota.bytes."),
     key("raftline_table_keys", Gauge, &["table"], "Keys in this broker's replica of the table."),
     key("raftline_table_leases", Gauge, &["table"], "Leases in this broker's replica of the table."),
@@ -504,48 +506,48 @@ pub(crate) const METRICS: [MetricKey; 110] = [
         "raftline_table_waiting_watches",
         Gauge,
         &["table"],
-        "Watches that wait for a change at this broker's replica of the table.",
+        "etcd watches that are waiting for a change in this broker's replica of the table.",
     ),
     key("raftline_share_groups", Gauge, &[], "Share groups that this broker coordinates."),
     key(
         "raftline_share_group_members",
         Gauge,
         &["group"],
-        "Members of a share group. Its coordinator reports this and the next five metrics.",
+        "Members of a share group. The group's coordinator reports this and the other per-group metrics.",
     ),
-    key("raftline_share_group_backlog_records", Gauge, &["group"], "Records that are unread or unfinished."),
+    key("raftline_share_group_backlog_records", Gauge, &["group"], "Lag of a share group, in records."),
     key("raftline_share_group_in_flight_records", Gauge, &["group"], "Records that consumers have locked."),
     key(
         "raftline_share_group_delayed_records",
         Gauge,
         &["group"],
-        "Records that were read but are not due yet.",
+        "Records that a share group holds back until their delivery time.",
     ),
     key(
         "raftline_share_group_pending_dead_letters",
         Gauge,
         &["group"],
-        "Dead letters that are not written yet.",
+        "Records of a share group that are waiting to be written to its dead-letter topic.",
     ),
     key(
         "raftline_share_group_oldest_record_age_seconds",
         Gauge,
         &["group"],
-        "Age of the oldest record in the backlog.",
+        "Age of the oldest record that a share group has not finished processing.",
     ),
     key(
         "raftline_share_records",
         Counter,
         &["event"],
-        "Records of share groups by event: acquired, accepted, released, rejected, lock_expired, dead_lettered, or \
-         skipped (given up without a dead letter).",
+        "Records of share groups by event: acquired, accepted, released, rejected, lock_expired, \
+         dead_lettered, or skipped (given up without being written to a dead-letter topic).",
     ),
     key(
         "raftline_transactions",
         Counter,
         &["outcome"],
-        "Transactions that this broker's coordinators decided: commit, abort, or forced_abort (by a timeout, an \
-         operator or a new producer instance).",
+        "Transactions that this broker coordinated, by outcome: commit, abort, or forced_abort (aborted \
+         by a timeout, an operator or a new producer instance).",
     ),
     key(
         "raftline_transactions_open",
@@ -566,7 +568,8 @@ pub(crate) const METRICS: [MetricKey; 110] = [
         "raftline_topic_oldest_transaction_age_seconds",
         Gauge,
         &["topic"],
-        "The same age by topic. Only topics with an open transaction get series.",
+        "Longest time for which an open transaction has held back the last stable offset of a topic's \
+         partition that this broker leads. Topics without an open transaction are omitted.",
     ),
 ];
 

@@ -89,7 +89,10 @@ fn cause(code: &str, detail: &str) -> String {
         | "DEPENDENCY_ARRAY_EXTENDED"
         | "DEPENDENCY_ARRAY_CHANGED"
         | "DEPENDENCY_SCHEMA_ADDED" => {
-            format!("if the property `{detail}` is present, the reader requires more than the writer does")
+            format!(
+                "if the property `{detail}` is present, the reader has stricter requirements than the \
+                 writer"
+            )
         }
         _ => detail.to_owned(),
     }

@@ -28,7 +28,10 @@ impl ShareGroups {
     ) -> Vec<DeadLetter> {
         let written = self.try_dead_letters(handle, &letters, settings).await;
         if let Err(why) = &written {
-            self.warn(&handle.group, &format!("its dead letters are waiting, because {why}"));
+            self.warn(
+                &handle.group,
+                &format!("records cannot be written to the group's dead-letter topic, because {why}"),
+            );
             tokio::time::sleep(DEAD_LETTER_PAUSE).await;
         }
         letters.truncate(written.unwrap_or(0));
@@ -58,7 +61,10 @@ impl ShareGroups {
                         &letters[..letters.partition_point(|letter| letter.offset < start_offset.0).max(1)];
                 }
                 Ok(_) | Err(_) => {
-                    return Err(format!("the records cannot be read from {} at the moment", handle.topic));
+                    return Err(format!(
+                        "the original records cannot be read from topic {} at the moment",
+                        handle.topic
+                    ));
                 }
             }
         }
@@ -96,10 +102,10 @@ impl ShareGroups {
         match reply.await.map(produced) {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(ProduceError::DiskFull { .. })) => {
-                Err(invalid(format!("the disk of {}'s leader is full", topic.name)))
+                Err(invalid(format!("the disk of a partition leader of topic {} is full", topic.name)))
             }
             Ok(Err(ProduceError::TooLarge { .. })) => Err(invalid(format!(
-                "a dead letter exceeds max.message.bytes of {}: raise that config",
+                "a dead-letter record exceeds the max.message.bytes of topic {}: raise that config",
                 topic.name
             ))),
             Ok(Err(_)) | Err(_) => Err(not_leader()),

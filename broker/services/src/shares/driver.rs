@@ -62,7 +62,8 @@ impl ShareGroups {
         let Some(mut queue) =
             Queue::open(now, handle.partition, &progress, settings, Arc::clone(&self.counts))
         else {
-            let why = "its stored progress is malformed: reset it with `raftline share reset`";
+            let why = "the share group's stored progress in a partition is corrupt: reset the group's offsets \
+                 with `raftline share reset`";
             self.warn(&handle.group, why);
             return Err(Failure::new(Code::UnknownTopicOrPartition, why));
         };

@@ -122,7 +122,8 @@ impl ShareGroups {
         let term = self.leads_in(raft_group).ok_or_else(not_leader)?;
         if queues.len() >= SHARE_QUEUES_MAX {
             let why = format!(
-                "this broker serves its limit of {SHARE_QUEUES_MAX} pairs of share group and partition"
+                "this broker has reached its limit of {SHARE_QUEUES_MAX} share-partitions (one for each \
+                 partition that each share group reads)"
             );
             drop(queues);
             self.warn(group, &why);

@@ -305,7 +305,7 @@ const OUTCOME_UNKNOWN: &str = "TIMEOUT the command may or may not have taken eff
 const NO_LEADER: &str = "CLUSTERDOWN the command had no effect, because the table has no leader that can serve it. Try \
      again, and check `raftline cluster health`";
 
-const SPLIT_STALLED: &str = "TRYAGAIN the command had no effect, because its slot is moving to a new region. Try again, \
-     and check `raftline cluster health`";
+const SPLIT_STALLED: &str = "TRYAGAIN the command had no effect, because its hash slot is moving to a new \
+     partition of the table. Try again. If this persists, run `raftline cluster health`";
 
 const ENCODED_BYTES_KEPT: usize = 16 << 10;

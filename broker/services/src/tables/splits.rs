@@ -92,7 +92,9 @@ impl Tables {
         let begun = match usage.middle_slot.and_then(|slot| u16::try_from(slot).ok()) {
             Some(slot) => self.begin_split(topic, slot, None).await.map_err(|refused| refused.text),
             None => {
-                Err("all its keys have the same slot. Use more hash tags, or smaller collections".to_owned())
+                Err("all keys of the region are in one hash slot. Use more distinct hash tags, or smaller \
+                     collections"
+                    .to_owned())
             }
         };
         if let Err(why) = begun
@@ -103,7 +105,8 @@ impl Tables {
                 partition,
                 bytes,
                 why,
-                "a region exceeds raftline.table.region.bytes, but cannot be split"
+                "a Redis table region (a partition that owns a range of hash slots) exceeds \
+                 raftline.table.region.bytes, but cannot be split"
             );
         }
     }
@@ -113,7 +116,12 @@ impl Tables {
         let [source, target] = [split.source, split.target].map(|partition| table.partition(partition).group);
         let (partition, slot, clock) =
             (self.regions.view.name_of(source), split.slots.start, self.regions.clock);
-        tracing::info!(partition, slot, target = split.target.0, "splitting the region");
+        tracing::info!(
+            partition,
+            slot,
+            target = split.target.0,
+            "splitting a Redis table region: its hash slots from {slot} up move to a new partition"
+        );
         let is_running = || {
             let current = self.redis_table(&table.topic.name, Some(&table)).ok();
             current.is_some_and(|it| {
@@ -124,9 +132,10 @@ impl Tables {
         while self.leader(source) == Some(self.regions.own) && is_running() {
             let ask = async |group, request| {
                 let answer = self.regions.ask(group, request, None, Duration::ZERO).await;
-                answer
-                    .map(|outcome| SplitStep::after(split, outcome))
-                    .map_err(|error| error.as_str_name().to_owned())
+                answer.map(|outcome| SplitStep::after(split, outcome)).map_err(|error| {
+                    let asked = self.regions.view.name_of(group);
+                    format!("the request to {asked} failed with {}", error.as_str_name())
+                })
             };
             let next = match step {
                 SplitStep::AskSource(request) => ask(source, request).await,
@@ -143,7 +152,7 @@ impl Tables {
                     if committed.is_ok() {
                         self.splits.add(1);
                         let took = clock.monotonic().since(began);
-                        tracing::info!(partition, slot, ?took, "the region has been split");
+                        tracing::info!(partition, slot, ?took, "finished splitting a Redis table region");
                     }
                     committed.map(|_| SplitStep::Wait).map_err(|refused| refused.text)
                 }
@@ -154,7 +163,8 @@ impl Tables {
                         partition,
                         slot,
                         why,
-                        "a step of the region's split failed, and will be repeated"
+                        "the split of a Redis table region at hash slot {slot} is delayed, because a \
+                         request failed: retrying automatically"
                     );
                 }
                 SplitStep::Wait
