@@ -260,7 +260,8 @@ pub const KEYS: &[Key] = &[
             "",
             "false",
             "When started on the data directory of a removed broker, rename that directory and join with an \
-             empty one. A broker that is removed while it runs then waits to be stopped instead of exiting",
+             empty one. With this option, a running broker that gets removed waits to be stopped instead of \
+             exiting",
         )
     },
     unset(
@@ -319,7 +320,7 @@ pub const KEYS: &[Key] = &[
             "group-initial-rebalance-delay-ms",
             "MS",
             "3000",
-            "How long an empty consumer group waits for more members before it assigns its partitions",
+            "How long the first rebalance of a new or empty consumer group waits for more members to join",
         )
     },
     one(

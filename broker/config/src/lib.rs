@@ -194,7 +194,10 @@ pub enum ConfigError {
     )]
     Missing { key: &'static str, variable: String },
     /// The setting `key` is missing, although the setting `by` requires it.
-    #[error("`{key}` is not set: give --{key}, which is needed for {by}")]
+    #[error(
+        "`{key}` is not set: give --{key}, which is needed for {}{by}",
+        if by.contains(' ') { "" } else { "--" }
+    )]
     Needed { key: &'static str, by: &'static str },
 }
 
@@ -307,7 +310,11 @@ fn resolve(values: &Values, cores: usize) -> Result<Config, ConfigError> {
         trace_every: reader.number("trace-every", 0, 1_000_000_000)?,
         otlp_endpoint: reader.optional(
             "otlp-endpoint",
-            "http://HOST:PORT; this option also requires a broker built with --features otlp",
+            if cfg!(feature = "otlp") {
+                "http://HOST:PORT"
+            } else {
+                "no value, because this raftlined was built without --features otlp"
+            },
             |text| {
                 text.strip_prefix("http://")
                     .and_then(host_port)

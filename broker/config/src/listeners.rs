@@ -70,10 +70,9 @@ impl Reader<'_> {
         for (key, address) in kafka.chain(http.map(|it| ("http", it))).chain(tables) {
             if let Some((other, at)) = taken.iter().find(|(_, at)| covers(at, address) || covers(address, at))
             {
-                return Err(self.invalid(
-                    key,
-                    &format!("a port of its own, but the {other} listener already uses {at}"),
-                ));
+                return Err(
+                    self.invalid(key, &format!("an unused port, but the {other} listener already uses {at}"))
+                );
             }
             taken.push((key, address));
         }

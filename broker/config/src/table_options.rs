@@ -56,9 +56,10 @@ impl Reader<'_> {
             memory_bytes: self.size("table-memory", 1 << 20, 1 << 50)?,
         };
         if config.etcd.is_some() && config.redis.is_some() && config.etcd_table == config.redis_table {
-            return Err(
-                self.invalid("redis-table", "another name than --etcd-table, because a table serves one API")
-            );
+            return Err(self.invalid(
+                "redis-table",
+                "a name that differs from --etcd-table, because etcd and Redis cannot share a table",
+            ));
         }
         Ok(config)
     }

@@ -176,7 +176,7 @@ fn errors_name_key_value_origin_and_expected_values() {
         (&["--rack-file", "/dev/null"], "`rack-file` = `/dev/null` (from command line)"),
         (&["--rack-file", "/dev/null"], "but it is empty"),
         (&["--rack-file", "/no/such/file"], "but it cannot be read"),
-        (&["--advertise-grpc", "{rack}:1"], "give --rack, which is needed for advertise-grpc"),
+        (&["--advertise-grpc", "{rack}:1"], "give --rack, which is needed for --advertise-grpc"),
         (&["--peer-tls-name", "{id}.{id}"], "at most one {id}"),
         (&["--peer", "1=a:1", "--peer", "1=b:2"], "a different id and a different address for each broker"),
         (&["--peer", "1:a:1"], "ID=HOST:PORT"),

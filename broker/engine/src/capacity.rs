@@ -29,7 +29,7 @@ pub enum Bound {
 impl fmt::Display for Bound {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Descriptors(count) => write!(f, "{count} descriptors (ulimit -n)"),
+            Self::Descriptors(count) => write!(f, "{count} file descriptors (ulimit -n)"),
             Self::Maps(count) => write!(f, "{count} memory maps (vm.max_map_count)"),
             Self::Disk(bytes) => write!(f, "a disk of {} MiB", bytes >> 20),
         }

@@ -159,7 +159,8 @@ pub enum IdentityError {
     },
     /// The directory created a new cluster, although this broker is a member of an existing one.
     #[error(
-        "{reason} If this directory is meant to be a separate cluster, stop the old cluster's brokers or use other addresses, then delete {}",
+        "{reason} If this directory is meant to be a separate cluster, stop the existing cluster's brokers \
+         or give this broker other addresses, then delete the file {}",
         file.display()
     )]
     SecondCluster { file: PathBuf, reason: String },

@@ -318,17 +318,18 @@ fn checksum(format: u32, body: &str) -> u32 {
 /// Returns the identity file's contents, and the inode number and creation time of the file that they were originally
 /// written to. Format 1 stores neither.
 fn decode(bytes: &[u8]) -> Result<(IdentityRecord, Option<FileId>), DecodeError> {
-    let text = std::str::from_utf8(bytes).map_err(|_| damaged("not text"))?;
-    let (head, body) = text.split_once('\n').ok_or_else(|| damaged("cut short"))?;
-    let rest = head.strip_prefix(MAGIC).ok_or_else(|| damaged("not an identity file"))?;
-    let (format, crc) = rest.split_once(", crc ").ok_or_else(|| damaged("no checksum"))?;
-    let format: u32 = format.parse().map_err(|_| damaged("no format number"))?;
+    let text = std::str::from_utf8(bytes).map_err(|_| damaged("it is not UTF-8 text"))?;
+    let (head, body) = text.split_once('\n').ok_or_else(|| damaged("it is truncated"))?;
+    let rest =
+        head.strip_prefix(MAGIC).ok_or_else(|| damaged("its first line is not the expected header"))?;
+    let (format, crc) = rest.split_once(", crc ").ok_or_else(|| damaged("its header has no checksum"))?;
+    let format: u32 = format.parse().map_err(|_| damaged("its header has no format number"))?;
     if format > FORMAT {
         return Err(DecodeError::Newer(format));
     }
     let computed = format!("{:08x}", checksum(format, body));
     if format == 0 || crc != computed {
-        return Err(DecodeError::Damaged(format!("checksum {crc} stored, {computed} computed")));
+        return Err(DecodeError::Damaged(format!("checksum mismatch: {crc} stored, {computed} computed")));
     }
     let layout: Layout = toml::from_str(body).map_err(|error| DecodeError::Damaged(error.to_string()))?;
     let peers = layout.peers.iter().map(|(node, incarnation)| {

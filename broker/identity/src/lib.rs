@@ -253,7 +253,8 @@ impl Identity {
 
     /// Reads a directory's node id and cluster id without locking it.
     pub fn owner(directory: &Path) -> Result<(NodeId, Option<ClusterId>), IdentityError> {
-        let missing = || io_error("find a broker's identity in", directory, io::ErrorKind::NotFound.into());
+        let missing =
+            || io_error("find a broker's `identity` file in", directory, io::ErrorKind::NotFound.into());
         file::read(directory)?.map(|found| (found.facts.node, found.facts.cluster_id)).ok_or_else(missing)
     }
 

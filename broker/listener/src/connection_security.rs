@@ -217,9 +217,9 @@ impl<'a> ConnectionSetup<'a> {
         let stream = begun.into_stream(config).await.map_err(without_prefix)?;
         self.identity.has_tls = true;
         if let Some([shown, ..]) = stream.get_ref().1.peer_certificates() {
-            self.adopt_certificate(
-                &Holder::of(shown).ok_or_else(|| unserved("the certificate's names cannot be read"))?,
-            );
+            self.adopt_certificate(&Holder::of(shown).ok_or_else(|| {
+                unserved("the subject and alternative names of the client's certificate cannot be parsed")
+            })?);
         }
         Ok(Box::new(stream))
     }

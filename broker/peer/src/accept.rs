@@ -424,7 +424,7 @@ fn check_incarnations(service: &PeerService, remote: Remote, batch: &Batch) -> R
     let (from, to) = pair;
     let met = remote.incarnation;
     Err(format!(
-        "the messages name the wrong sender or recipient. They name the data directory ids {from} and \
-         {to}, but the two connected brokers have the ids {met} and {ours}"
+        "Raft messages are addressed from data directory id {from} to {to}, but this connection is from \
+         {met} to {ours}"
     ))
 }

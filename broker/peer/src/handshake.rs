@@ -152,8 +152,8 @@ impl Local {
         let ours = self.identity.incarnation();
         if hello.to_incarnation != 0 && hello.to_incarnation != ours.0 {
             let text = format!(
-                "broker {node}'s data directory was emptied or swapped. Its id is now {ours}, but broker {} \
-                 expects {}. Restore broker {node}'s original directory",
+                "broker {node}'s data directory was emptied or swapped. The directory's id is now {ours}, \
+                 but broker {} expects {}. Restore broker {node}'s original directory",
                 hello.from_node,
                 Incarnation(hello.to_incarnation)
             );

@@ -62,7 +62,14 @@ pub(super) async fn preview_reset(viewer: &Viewer, query: &ViewQuery) -> ViewRes
         }
     }
     if rows.is_empty() {
-        return Err(not_found("nothing can be reset, because no partition or committed offset matches"));
+        let has_partition = |only| topics.iter().any(|topic| only < topic.partitions.len());
+        return Err(not_found(if topics.is_empty() {
+            "nothing can be reset, because the group has no committed offsets: choose a topic"
+        } else if query.partition.is_none_or(has_partition) {
+            "nothing can be shifted, because the group has no committed offsets in the chosen partitions"
+        } else {
+            "nothing can be reset, because the chosen partition does not exist"
+        }));
     }
     let rows = rows.into_iter().zip(resolve(viewer, places, query).await?).map(|((topic, partition, current), offsets)| {
         let Range { start, end } =
@@ -86,7 +93,9 @@ pub(super) async fn commit(Action(viewer, query): Action, body: Body<NewOffsets>
         viewer.topic(Operation::Read, &topic)?;
         offsets.push(CommitOffset {
             topic_partition: TopicPartition { topic, partition },
-            offset: offset.try_into().map_err(|_| HttpError::malformed("an offset has at most 63 bits"))?,
+            offset: offset
+                .try_into()
+                .map_err(|_| HttpError::malformed("an offset must be less than 2^63"))?,
             leader_epoch: -1,
             metadata: String::new(),
         });

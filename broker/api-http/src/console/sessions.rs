@@ -114,10 +114,11 @@ pub(super) async fn describe(Extension(viewer): Extension<Viewer>) -> Json<Value
 /// cannot be used to start a new session.
 pub(super) async fn log_in(Extension(viewer): Extension<Viewer>) -> Result<Response, HttpError> {
     let lacking = || {
-        HttpError::malformed(
-            "the login failed, because the request has no Authorization header or this \
-             listener does not have SASL enabled",
-        )
+        HttpError::malformed(if viewer.identity.policy.sasl {
+            "the login failed, because the request has no Authorization header"
+        } else {
+            "the login failed, because SASL is not enabled on this listener"
+        })
     };
     let (mut login, clock) = (viewer.login.clone().ok_or_else(lacking)?, viewer.broker.clock);
     let ends = *login.expires.insert(clock.no_later_than(login.expires, SESSION_LIFETIME));

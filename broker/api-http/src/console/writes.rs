@@ -141,19 +141,18 @@ async fn forward<T: DeserializeOwned>(
 ) -> Result<T, WriteFailure> {
     let answer = viewer.broker.inspection.inquire(leader, write).await;
     answer.map(|(outcome, _)| outcome).map_err(|why| match &*why {
-        OTHER_VERSION => {
-            WriteFailure::Rejected(format!("its leader, broker {leader}, runs another version of Raftline"))
-        }
+        OTHER_VERSION => WriteFailure::Rejected(format!(
+            "the partition's leader, broker {leader}, runs another version of Raftline"
+        )),
         _ => WriteFailure::Unknown,
     })
 }
 
 fn find_partition(topic: &TopicImage, index: usize) -> Result<&PartitionRecord, HttpError> {
     let (name, count) = (&topic.name, topic.partitions.len());
-    topic
-        .partitions
-        .get(index)
-        .ok_or_else(|| not_found(format!("{name} has no partition {index}: it has {count}, from 0")))
+    topic.partitions.get(index).ok_or_else(|| {
+        not_found(format!("topic `{name}` has no partition {index}: it has {count}, numbered from 0"))
+    })
 }
 
 fn decode(text: Option<&String>) -> Result<Option<Vec<u8>>, HttpError> {

@@ -190,8 +190,9 @@ impl LoadedFiles {
 fn unidentified_reason(name: Option<&PeerName>, cluster: &str, node: NodeId) -> String {
     let cause = match name {
         Some(name) => format!(
-            "it must have the subject alternative name DNS:{}, and no other broker's name. Reissue it, or correct \
-             --peer-tls-name. For a certificate that all brokers share, give that option a name without {{id}}",
+            "it must have the subject alternative name DNS:{}, and no other broker's name. Reissue the \
+             certificate, or correct --peer-tls-name. For a certificate that all brokers share, use a \
+             --peer-tls-name without {{id}}",
             name.of_node(node)
         ),
         None => format!(

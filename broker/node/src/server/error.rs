@@ -54,17 +54,18 @@ pub enum ServeError {
     Copy { reason: String, token: String },
     /// Other brokers still run Raftline's first release, which does not support a rolling upgrade to this version.
     #[error(
-        "Not started, and the data directory is unchanged: the first release of Raftline is running on {peers}, and this version cannot talk \
-         to it. To upgrade, stop all brokers, then start all of them with this version. To keep the old version, start this broker with it again"
+        "Not started, and the data directory is unchanged: the first release of Raftline is running on \
+         {peers}, and this version cannot talk to it. To upgrade, stop all brokers, then start all of them \
+         with this version. To postpone the upgrade, start this broker with the first release again"
     )]
     OldPeers { peers: String },
     /// The data directory is from the first release, and a peer's address is not configured, so the broker cannot check
     /// whether that peer still runs the first release.
     #[error(
-        "Not started, and the data directory is unchanged: it is from the first release of Raftline. This \
-         broker must check that broker {node} no longer runs that release, but --peer has no address for \
-         broker {node}. To upgrade, stop all brokers, then start all of them with this version and their \
-         previous --peer options"
+        "Not started, and the data directory is unchanged: the first release of Raftline wrote the \
+         directory. This broker must check that broker {node} no longer runs that release, but --peer has \
+         no address for broker {node}. To upgrade, stop all brokers, then start all of them with this \
+         version and their previous --peer options"
     )]
     UnnamedOldPeer { node: NodeId },
     /// The cluster rejected this node.

@@ -88,7 +88,7 @@ fn exposure_warning(exposed: &[(&str, &str)], security: &SecurityConfig) -> Stri
     );
     if let Some((_, grpc)) = exposed.iter().find(|(key, _)| *key == "grpc") {
         let extent = match security.acls {
-            AclMode::Enforce => "as far as the ACLs allow User:ANONYMOUS",
+            AclMode::Enforce => "with the permissions that the ACLs give to User:ANONYMOUS",
             AclMode::Off | AclMode::Log => "which includes deleting topics and removing brokers",
         };
         warning += &format!(". Through the gRPC port {grpc}, anyone can administer the cluster, {extent}");

@@ -57,7 +57,7 @@ impl ServerTasks {
             served = &mut self.http => {
                 io("failed to serve HTTP clients", served.map_or_else(std::io::Error::other, |()| unasked()))
             }
-            error = failure(&mut self.tasks) => io("failed to run the broker", std::io::Error::other(error)),
+            error = failure(&mut self.tasks) => io("a background task failed", std::io::Error::other(error)),
         }
     }
 

@@ -91,7 +91,10 @@ impl AvroReader {
         let of = match attributes.get("type") {
             Some(Value::String(of)) => of.as_str(),
             Some(of @ (Value::Array(_) | Value::Object(_))) => return self.schema(of, within),
-            _ => return Err(invalid("a schema has no `type`")),
+            Some(other) => {
+                return Err(invalid(format!("a `type` must be a name, a list or an object, not {other}")));
+            }
+            None => return Err(invalid("an object that defines a schema has no `type`")),
         };
         match of {
             "array" | "map" => {

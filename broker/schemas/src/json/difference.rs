@@ -162,7 +162,7 @@ pub(super) fn bound(
         return Some(comparison.incompatibility_at(
             codes.keyword,
             codes.added,
-            format!("the reader sets a limit of {new}, but the writer sets none"),
+            format!("the reader sets `{}` to {new}, but the writer has no such limit", codes.keyword),
         ));
     };
     let is_tighter = if which == Bound::Upper { new < old } else { new > old };
@@ -170,7 +170,7 @@ pub(super) fn bound(
         comparison.incompatibility_at(
             codes.keyword,
             codes.tightened,
-            format!("the reader's limit ({new}) is stricter than the writer's ({old})"),
+            format!("the reader's `{}` ({new}) is stricter than the writer's ({old})", codes.keyword),
         )
     })
 }

@@ -299,8 +299,8 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
     fn group_readmitted(&mut self, group: GroupId) {
         tracing::info!(
             partition = self.links.view.name_of(group),
-            "replica readmitted: the replica is back online. It was offline while this broker rebuilt its \
-             lost record of Raft election votes"
+            "replica readmitted: the replica is back online. It was offline while this broker rebuilt a \
+             lost Raft state file (terms and votes)"
         );
         self.links.view.set_repaired(group);
     }
