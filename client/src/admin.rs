@@ -87,13 +87,15 @@ macro_rules! replies {
     };
 }
 
-replies!(true: CreateTopicReply, FinalizeUpgradeReply, AdminReply, ConsumerGroupHeartbeatReply, CommitOffsetsReply, DeleteOffsetsReply,
+replies!(true: CreateTopicReply, FinalizeUpgradeReply, AdminReply, CommitOffsetsReply, DeleteOffsetsReply,
     RegisterSchemaReply, DeleteSchemaReply, DeleteRecordsReply, TraceProduceReply, TransactionReply);
 replies!(false: DescribeTopicReply, ListOffsetReply, ListConsumerGroupsReply, DescribeConsumerGroupReply, FetchOffsetsReply, CheckSchemaReply, GetSchemaReply,
     ListSubjectsReply, DescribeSubjectReply, ListUsersReply, ListAclsReply, TestAclReply, ListQuotasReply, HoldHeartbeatReply,
     ListTransactionsReply, DescribeTransactionReply, DescribeProducersReply);
 replies!(true: ProduceAtReply);
 replies!(false: InitProducerReply);
+// Heartbeats are repeated automatically, so the caller has no change to check after a timeout.
+replies!(false: ConsumerGroupHeartbeatReply);
 
 /// The broker to which an admin request is sent first.
 enum Recipient<'a> {

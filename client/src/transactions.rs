@@ -177,7 +177,7 @@ impl Drop for Transaction<'_> {
         if let Some(mut session) = self.session.take().filter(|session| session.is_open()) {
             self.runtime.spawn(async move {
                 if let Err(error) = session.abort().await {
-                    tracing::debug!(%error, "failed to abort a dropped transaction; the next `begin` reports this");
+                    tracing::debug!(%error, "failed to abort a transaction that was dropped without a commit; the next `begin` reports the error");
                 }
             });
         }

@@ -112,7 +112,7 @@ groups:
         for: 10m
         labels: { severity: warning, job: "raftline" }
         annotations:
-          summary: "Share group {{ $labels.group }} has {{ $value }} dead letters that are not written yet."
+          summary: "Share group {{ $labels.group }} has {{ $value }} records waiting to be written to its dead-letter topic."
           description: "`raftline share configs GROUP` names the dead-letter topic. That topic must exist, have a leader, and have `errors.deadletterqueue.group.enable=true`; `raftline share alter GROUP --create-dlq` creates it. If a write to that topic fails, the leader of the source partition logs why. After a leader change, writing resumes when a consumer fetches. Waiting dead letters count toward `share.partition.max.record.locks`; at that limit, the group stops reading the partition."
       - alert: RaftlineLastStableOffsetStuck
         expr: "raftline_oldest_transaction_age_seconds{job=\"raftline\"} > raftline_transaction_timeout_max_seconds{job=\"raftline\"}"

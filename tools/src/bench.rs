@@ -47,7 +47,7 @@ pub enum BenchCommand {
 /// The options that define the load: its records, rate and duration.
 #[derive(Clone, Debug, Args)]
 pub struct LoadArgs {
-    /// Topic to write. It is created if necessary, and kept for `bench consume`.
+    /// Topic to write to. It is created if necessary, and kept for `bench consume`.
     #[arg(long, default_value = "bench")]
     pub topic: String,
     /// Number of topics to write round-robin: --topic, then the same name with -2, -3 and so on.
@@ -62,7 +62,7 @@ pub struct LoadArgs {
     /// Size of each value in bytes.
     #[arg(long, value_name = "BYTES", default_value_t = 1024, value_parser = parse_size)]
     pub size: usize,
-    /// Sizes are spread evenly from --size to this [default: all have --size].
+    /// Vary the value size evenly between --size and this maximum [default: every value has --size bytes].
     #[arg(long, value_name = "BYTES", value_parser = parse_size)]
     pub size_max: Option<usize>,
     /// Content of the values.

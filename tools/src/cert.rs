@@ -22,7 +22,7 @@ pub struct DevCertArgs {
     /// Output directory. Existing files are never overwritten.
     #[arg(long, value_name = "DIR")]
     out: PathBuf,
-    /// The brokers' --cluster.
+    /// Cluster name, as passed to the brokers with --cluster.
     #[arg(long, value_name = "NAME", default_value = "dev", value_parser = plain_name)]
     cluster: String,
     /// Create certificates for brokers 1 to N.

@@ -92,7 +92,7 @@ pub enum Command {
         raftline share reset workers --topic jobs --to-earliest --dry-run"
     )]
     Share(share::ShareCommand),
-    /// List and redrive the dead letters of share groups.
+    /// List the dead-letter records of share groups, and redrive (resend) them.
     #[command(
         subcommand,
         after_help = "Examples:\n  \

@@ -94,10 +94,10 @@ pub enum ClusterCommand {
         /// The broker's node id.
         node: u32,
     },
-    /// Adapt the cluster to the brokers 1 to COUNT.
+    /// Resize the cluster so that it consists of brokers 1 to COUNT.
     ///
     /// Waits up to --timeout for those brokers, drains and removes the brokers with higher ids, and moves replicas to
-    /// brokers that have less than half of their share. It starts no process.
+    /// brokers that have less than half of their fair share. You must start new brokers yourself.
     Scale(scale::ScaleArgs),
     /// Rebuild a broker's replicas after the loss of its data directory.
     ///
@@ -131,7 +131,7 @@ pub enum ClusterCommand {
     },
     /// Tell a broker to trust its clock again after you have corrected it.
     ///
-    /// Time-based retention is paused on the partitions that a broker leads while it distrusts its clock. This command
+    /// While a broker distrusts its clock, time-based retention is paused on the partitions that it leads. This command
     /// is needed only if fewer than three brokers can compare clocks.
     TrustClock {
         /// The broker's node id.

@@ -37,7 +37,7 @@ pub struct ConsumeArgs {
     #[command(flatten)]
     share: share::ShareArgs,
     /// Where to start: `start`, `end`, an offset, or `@TIME` (@2026-11-22T08:30:00Z, @-15m, '2 hours ago', @ seconds or
-    /// ms since 1970). With --group: only for partitions without a committed offset.
+    /// ms since 1970). With --group, this applies only to partitions without a committed offset.
     #[arg(long, value_name = "WHERE", default_value = "start", value_parser = parse_start, allow_hyphen_values = true)]
     from: StartAt,
     /// Start this many offsets before the end of each partition.
@@ -50,8 +50,8 @@ pub struct ConsumeArgs {
     /// Stop after this many records.
     #[arg(long, short = 'n', value_name = "COUNT")]
     number: Option<u64>,
-    /// Stop at the current end of each partition. With --group: when the group reaches it. With --share: when the group
-    /// has no backlog, which includes delayed records.
+    /// Stop at the current end of each partition. With --group, stop when the whole group has reached it. With --share,
+    /// stop when the group has no backlog (delayed records count as backlog).
     #[arg(long)]
     until_end: bool,
     /// Which records of transactions to read.
@@ -79,7 +79,7 @@ enum IsolationArg {
     /// All records, including those of open and aborted transactions.
     #[value(alias = "read_uncommitted")]
     ReadUncommitted,
-    /// No records of aborted transactions. A partition ends at its first open transaction.
+    /// Skip the records of aborted transactions, and read each partition only up to its first open transaction.
     #[value(alias = "read_committed")]
     ReadCommitted,
 }

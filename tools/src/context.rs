@@ -20,7 +20,7 @@ use std::path::PathBuf;
 pub enum ContextCommand {
     /// Save --brokers and the security flags under a name. The first context becomes current.
     Create { name: String },
-    /// Change the given flags of a context.
+    /// Change the flags that are saved in a context.
     Set {
         name: String,
         /// Remove this flag, named without its dashes. May be repeated.

@@ -24,8 +24,8 @@ pub struct DevArgs {
     /// Directory in which to keep data and logs between runs [default: a temporary directory].
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
-    /// Kafka port of the first broker; add 100 for gRPC, 200 for HTTP, 300 for etcd's API, 400 for Redis and 1 for
-    /// each further broker. 0 picks free ports.
+    /// Kafka port of the first broker, or 0 to pick free ports. gRPC uses this port + 100, HTTP + 200, etcd's API + 300
+    /// and Redis + 400. Each further broker's ports are 1 higher.
     #[arg(long, value_name = "PORT", default_value_t = 9092, value_parser = clap::value_parser!(u32).range(..=65_000))]
     port: u32,
     /// Seconds to wait before restarting a broker that has exited.

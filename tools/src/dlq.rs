@@ -21,25 +21,25 @@ use serde_json::{Value, json};
 /// The subcommands of `raftline dlq`.
 #[derive(Debug, Subcommand)]
 pub enum DlqCommand {
-    /// List the dead-letter topics, or the letters in one of them that were not redriven yet.
+    /// List the dead-letter topics, or one topic's dead-letter records that have not been redriven (resent) yet.
     #[command(visible_alias = "ls")]
     List(LetterListArgs),
-    /// Append the records of dead letters to their source topics again. Every group of those topics receives them.
+    /// Resend dead-letter records to their source topics. Every group that reads those topics receives them again.
     Redrive(redrive::RedriveArgs),
 }
 
 /// The options of `raftline dlq list`.
 #[derive(Debug, Args)]
 pub struct LetterListArgs {
-    /// Dead-letter topic whose letters to list.
+    /// Dead-letter topic whose records to list.
     topic: Option<String>,
-    /// Only the letters of this share group.
+    /// Only the dead-letter records of this share group.
     #[arg(long, short, value_name = "GROUP", requires = "topic")]
     group: Option<String>,
-    /// Also list the letters that a redrive has handled.
+    /// Also list the records that `dlq redrive` has already resent or skipped.
     #[arg(long, requires = "topic")]
     all: bool,
-    /// List at most this many letters.
+    /// List at most this many records.
     #[arg(long, short = 'n', value_name = "COUNT", default_value_t = 1000)]
     number: usize,
 }
@@ -92,7 +92,7 @@ async fn list_letters(
             }
             if rows.len() == args.number {
                 note(&format!(
-                    "note: only the first {} letters are listed. Raise --number to see more",
+                    "note: only the first {} dead-letter records are listed. Raise --number to see more",
                     args.number
                 ));
                 break 'partitions;

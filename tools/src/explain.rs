@@ -123,7 +123,7 @@ fn unhealthy(sight: &ClusterSnapshot) -> Explanation {
             "broker-down",
             format!(
                 "The cluster is not healthy because {who} {verb} down. Every partition has a leader, but \
-                 {lacking} of {} partitions lack a replica",
+                 {lacking} of {} partitions have a replica on a broker that is down",
                 all.len()
             ),
         )

@@ -32,7 +32,7 @@ pub enum GroupCommand {
     Export { group: String },
     /// Import exported offsets into a group that has no members.
     Import(offsets::ImportArgs),
-    /// Delete a group without members and its offsets, or its offsets in one topic only.
+    /// Delete an empty group and its offsets, or only its offsets for one topic.
     Delete(DeleteArgs),
 }
 

@@ -32,14 +32,14 @@ pub enum LogCommand {
     Dump(DumpArgs),
     /// Check every checksum, index, term and offset. Exit code 1 on actual or possible corruption.
     Verify {
-        /// A broker's data directory, or a Raft group's directory inside it. The state file beside `groups` is needed
-        /// to detect missing data. May be repeated.
+        /// A broker's data directory, or a Raft group's directory inside it. Missing entries can be detected only if
+        /// the broker's state file (next to the `groups` directory) is present. May be repeated.
         #[arg(required = true)]
         dirs: Vec<PathBuf>,
     },
     /// Compare the logs of replicas, entry by entry. Exit code 1 if they differ, or one is damaged.
     Diff {
-        /// The data directories (or group directories) of two or more brokers.
+        /// The data directories (or Raft group directories) of two or more brokers.
         #[arg(required = true, num_args = 2..)]
         dirs: Vec<PathBuf>,
     },
@@ -48,7 +48,7 @@ pub enum LogCommand {
 /// The options of `raftline log dump`.
 #[derive(Debug, Args)]
 pub struct DumpArgs {
-    /// A broker's data directory, or one group's directory.
+    /// A broker's data directory, or one Raft group's directory.
     dir: PathBuf,
     /// Only this Raft group; 0 is the metadata group.
     #[arg(long, short)]
@@ -56,7 +56,7 @@ pub struct DumpArgs {
     /// Only entries from this index on.
     #[arg(long, value_name = "INDEX", default_value_t = 0)]
     from: u64,
-    /// At most this many entries of each group.
+    /// At most this many entries of each Raft group.
     #[arg(long, short = 'n', value_name = "COUNT")]
     number: Option<usize>,
     /// Print the records of each batch, too.
@@ -182,7 +182,8 @@ fn entry_text(header: &EntryHeader, body: &EntryBody, view: Option<&BatchView>) 
             });
             let last = header.base_offset + u64::from(header.record_count - 1);
             let left = view.map(|view| view.header().record_count).filter(|left| *left < header.record_count);
-            let left = left.map_or(String::new(), |left| format!(" with {left} records left"));
+            let left =
+                left.map_or(String::new(), |left| format!(" with {left} records left after compaction"));
             format!(
                 "{place} offsets {} to {last}{left}, {} bytes{producer}",
                 header.base_offset, header.payload_bytes

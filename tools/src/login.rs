@@ -13,10 +13,10 @@ use std::sync::Arc;
 /// The TLS settings and credentials.
 #[derive(Clone, Debug, Args)]
 pub struct LoginArgs {
-    /// Connect with TLS, trusting the system's authorities.
+    /// Connect with TLS, trusting the system's CA certificates.
     #[arg(long, global = true, help_heading = HEADING, env = "RAFTLINE_TLS")]
     tls: bool,
-    /// Connect with TLS, trusting the CAs, or the broker's own certificate, in this PEM file.
+    /// Connect with TLS, trusting the certificates in this PEM file (CAs, or the broker's own certificate).
     #[arg(long, global = true, help_heading = HEADING, value_name = "FILE", env = "RAFTLINE_CA_CERT")]
     ca_cert: Option<PathBuf>,
     /// Connect with TLS, and authenticate with this certificate.

@@ -286,7 +286,7 @@ fn replica_row(node: u32, replica: Option<&ReplicaStatus>) -> Vec<String> {
         if replica.failure.is_empty() {
             String::new()
         } else {
-            format!("{} closed: {}", group_name(replica), replica.failure)
+            format!("{} is offline: {}", group_name(replica), replica.failure)
         },
     ]
 }

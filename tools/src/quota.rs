@@ -45,7 +45,8 @@ pub struct EntityArgs {
     /// Connections from this address.
     #[arg(long)]
     ip: Option<String>,
-    /// Use the default for this entity type, which applies separately to each entity without its own quota.
+    /// Select the default quota for users, client ids or addresses. It applies separately to each one that has no quota
+    /// of its own.
     #[arg(long, value_name = "TYPE", value_delimiter = ',', value_parser = QuotaEntity::TYPES)]
     default: Vec<String>,
 }

@@ -311,7 +311,7 @@ fn setting(subject: &str, value: &str, is_own: bool) -> String {
     match (subject, is_own) {
         ("", _) => format!("{value} (global default)\n"),
         (_, true) => format!("{value}\n"),
-        (_, false) => format!("{value} (not set for {subject} itself)\n"),
+        (_, false) => format!("{value} (inherited; not set for {subject} itself)\n"),
     }
 }
 

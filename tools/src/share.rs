@@ -25,9 +25,10 @@ pub enum ShareCommand {
     List,
     /// Show a share group's members, and its backlog in each partition.
     Describe { group: String },
-    /// Set where a share group without members starts. It forgets delivery counts, delays and waiting dead letters.
+    /// Reset the start offsets of an empty share group. This discards its delivery counts, delays and unwritten
+    /// dead-letter records.
     Reset(ShareResetArgs),
-    /// Delete a share group without members, or its progress in one topic only. Its configs remain.
+    /// Delete an empty share group, or only its progress in one topic. The group's configs remain.
     Delete {
         group: String,
         /// Delete only the progress in this topic, and keep the group.

@@ -13,7 +13,7 @@ use crate::output;
 use crate::partition::destination;
 use crate::timeouts::bounded;
 use crate::topic::parse_config;
-use anyhow::ensure;
+use anyhow::{bail, ensure};
 use clap::{Args, Subcommand};
 use raftline_client::descriptions::TopicInfo;
 use raftline_client::{ErrorCode, KeyRange, NewTable, NodeId, TableError, TableKind};
@@ -32,7 +32,7 @@ pub enum TableCommand {
     /// List tables.
     #[command(visible_alias = "ls")]
     List,
-    /// Show a table's size and replicas, and its revision or its regions.
+    /// Show a table's size and replicas, and its revision (etcd) or regions (Redis).
     Describe {
         /// Table name.
         table: String,
@@ -63,7 +63,7 @@ pub enum TableCommand {
         raftline table watch settings --prefix limits/\n  \
         raftline table watch settings owner --revision 2 --limit 1")]
     Watch(reads::WatchArgs),
-    /// Split a region of a sharded table in two, while it serves clients.
+    /// Split a region (a range of hash slots) of a sharded Redis table in two, without downtime.
     #[command(after_help = "Examples:\n  \
         raftline table split redis\n  \
         raftline table split redis --region 2\n  \
@@ -74,24 +74,25 @@ pub enum TableCommand {
 /// The options of `raftline table create`.
 #[derive(Debug, Args)]
 pub struct CreateTableArgs {
-    /// Letters, digits, `.`, `_` and `-`; at most 249.
+    /// Table name: up to 249 letters, digits, `.`, `_` and `-`.
     table: String,
     /// Create a table for Redis' protocol instead of etcd's API.
     #[arg(long)]
     redis: bool,
-    /// Create a Redis table that is divided into regions, and that appears as a Redis Cluster.
+    /// Create a Redis table that is divided into regions (ranges of hash slots). Clients see it as a Redis Cluster.
     #[arg(long)]
     sharded: bool,
-    /// Initial number of regions.
+    /// Initial number of regions of a sharded table.
     #[arg(long, value_name = "N", default_value_t = 1, requires = "sharded", value_parser = clap::value_parser!(u32).range(1..=128))]
     regions: u32,
-    /// Size above which a region splits by itself [default: 256MiB].
+    /// Size above which a region of a sharded table splits automatically [default: 256MiB].
     #[arg(long, value_name = "SIZE", requires = "sharded", value_parser = parse_size)]
     region_size: Option<u64>,
     /// Replication factor [default: the cluster's].
     #[arg(long, short, value_name = "R", value_parser = clap::value_parser!(u32).range(1..))]
     replication: Option<u32>,
-    /// Largest size of the table or of each region, which every replica holds in memory [default: 1GiB].
+    /// Maximum size of the table, or of each region if it is sharded. Every replica holds its data in memory
+    /// [default: 1GiB].
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     quota: Option<u64>,
     /// Set a config of the table's topic (see `raftline topic configs`). May be repeated.
@@ -170,9 +171,14 @@ async fn create(common: &GlobalOptions, args: CreateTableArgs) -> anyhow::Result
         }
         Err(error) if if_not_exists && error.code() == Some(ErrorCode::TopicExists) => {
             let topics = client.admin().overview(vec![name.clone()]).await?.topics;
-            if topics.first().and_then(TableKind::of).map(TableKind::name) != Some(kind.name()) {
-                return Err(TableError::NotATable { table: name }.into());
-            }
+            let Some(found) = topics.first().and_then(TableKind::of) else {
+                bail!("cannot create table `{name}`: an ordinary topic has that name. Choose another name");
+            };
+            let (found, wanted) = (found.name(), kind.name());
+            ensure!(
+                found == wanted,
+                "table `{name}` already exists, but its kind is {found}, not {wanted}: choose another name"
+            );
             common
                 .print(&format!("Table {name} already exists\n"), &json!({ "table": name, "created": false }))
         }

@@ -27,7 +27,7 @@ pub struct TopArgs {
     /// Refresh interval in seconds.
     #[arg(long, value_name = "SECONDS", default_value_t = 2, value_parser = units::whole_seconds(1..=3600))]
     interval: u64,
-    /// Sort the tables that have this column by it.
+    /// Sort by this column, in every table that has it.
     #[arg(long, value_name = "COLUMN", value_parser = SORT_KEYS)]
     sort: Option<String>,
     /// Show only the topics and groups whose names contain this text, ignoring case.
@@ -97,7 +97,7 @@ async fn follow_group(
         let Some(group) = wanted.borrow_and_update().clone() else { continue };
         let text = details::group(admin, &group)
             .await
-            .unwrap_or_else(|error| format!("The offsets are unknown: {error}"));
+            .unwrap_or_else(|error| format!("Cannot load the group's offsets: {error}"));
         latest.send_modify(|snapshot| snapshot.group_detail = Some((group, text)));
     }
 }

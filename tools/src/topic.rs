@@ -32,7 +32,7 @@ pub enum TopicCommand {
     /// List topics with their sizes and record counts.
     #[command(visible_alias = "ls")]
     List,
-    /// Show a topic's partitions and changed configs.
+    /// Show a topic's partitions and non-default configs.
     Describe {
         /// Topic name.
         name: String,
@@ -79,8 +79,8 @@ pub struct DeleteTopicsArgs {
 /// The options of `raftline topic create`.
 #[derive(Debug, Args)]
 pub struct CreateArgs {
-    /// Letters, digits, `.`, `_` and `-`; at most 249. Patterns such as 'orders-{eu,us}' and 'test-{1..3}' stand for
-    /// several names.
+    /// Topic names: up to 249 letters, digits, `.`, `_` and `-` each. Patterns such as 'orders-{eu,us}' and
+    /// 'test-{1..3}' stand for several names.
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
     /// Number of partitions [default: the cluster's].
@@ -334,9 +334,12 @@ fn changed_configs_text(configs: &[ConfigEntry]) -> String {
     };
     let rows: Vec<_> = configs.iter().filter(|config| !config.is_default).map(row).collect();
     if rows.is_empty() {
-        return "No config is changed. --all shows the defaults.\n".to_owned();
+        return "All configs have their default values. --all shows them.\n".to_owned();
     }
-    format!("{}\n--all also shows the unchanged configs.\n", table(&["CONFIG", "VALUE", "DEFAULT"], &rows))
+    format!(
+        "{}\n--all also shows the configs that have their default values.\n",
+        table(&["CONFIG", "VALUE", "DEFAULT"], &rows)
+    )
 }
 
 pub(crate) fn configs_text(configs: &[ConfigEntry]) -> String {

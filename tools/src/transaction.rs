@@ -54,8 +54,8 @@ pub struct AbortArgs {
     /// The producer id of a hanging transaction.
     #[arg(long, value_name = "ID", requires = "topic")]
     producer_id: Option<u64>,
-    /// NOT SAFE: abort in the partition even if the coordinator knows the transaction or cannot be asked. The
-    /// transaction may then still commit in its other partitions.
+    /// NOT SAFE: abort in the partition even if the transaction coordinator still tracks the transaction or cannot be
+    /// queried. The transaction may then still commit in its other partitions.
     #[arg(long, requires = "topic")]
     force: bool,
 }
@@ -86,7 +86,9 @@ async fn list(
 ) -> anyhow::Result<()> {
     let listed = admin.transactions(states, producer_ids).await?;
     if listed.is_incomplete {
-        output::note("warning: some transactional ids are omitted, because you may not describe them");
+        output::note(
+            "warning: some transactional ids are omitted, because you lack permission to describe them",
+        );
     }
     let row = |it: &TransactionInfo| {
         let (producer, epoch) = (it.producer_id.to_string(), it.producer_epoch.to_string());

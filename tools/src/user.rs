@@ -31,7 +31,7 @@ pub enum UserCommand {
     /// List all users.
     #[command(visible_alias = "ls")]
     List,
-    /// Show a user's mechanisms.
+    /// Show a user's SASL mechanisms.
     Describe { name: String },
     /// Delete a user. Its ACLs and quotas remain, and its connections last until reauthentication.
     Delete { name: String },

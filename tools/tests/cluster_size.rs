@@ -28,7 +28,7 @@ fn add_drain_and_replication_changes_move_replicas() {
     let added = second.json(&["cluster", "add", "2"], b"");
     assert_eq!((added["moved"].as_array().map(Vec::len), &added["done"]), (Some(3), &json!(true)));
     assert_eq!(held(&second), [3, 3, 0]);
-    assert!(second.text(&["cluster", "add", "2"], b"").contains("nothing moves"));
+    assert!(second.text(&["cluster", "add", "2"], b"").contains("already, so nothing was moved"));
     second.ok(&["topic", "alter", "t", "--replication", "2"], b"");
     assert_eq!(held(&first), [6, 6, 0]);
     let stuck = first.refused(&["cluster", "drain", "1"], b"");

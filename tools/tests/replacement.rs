@@ -120,7 +120,7 @@ fn drain_waits_for_replicas_that_are_already_moving() {
 fn a_cordoned_broker_gets_no_new_replicas() {
     let three = ThreeBrokers::start(1);
     assert!(three.text(&["cluster", "cordon", "9"]).contains("there is no broker 9"));
-    assert!(three.text(&["cluster", "cordon", "2"]).contains("broker 2 gets no new replicas"));
+    assert!(three.text(&["cluster", "cordon", "2"]).contains("broker 2 is cordoned: no new replicas"));
     assert!(three.text(&["cluster", "nodes"]).contains("cordoned"));
     let refused = three.text(&["topic", "create", "u", "--replication", "3"]);
     assert!(refused.contains("2 brokers are registered and not cordoned"), "{refused}");

@@ -15,7 +15,7 @@ fn without_founders() -> ThreeBrokers {
     cluster.write("t", "1\n");
     for node in 4..=6 {
         cluster.join(node, 1);
-        until_said(&format!("broker {node} gets"), || {
+        until_said(&format!("broker {node} is uncordoned"), || {
             cluster.text(&["cluster", "uncordon", &node.to_string()])
         });
     }

@@ -98,7 +98,12 @@ fn records_are_deleted_by_offset_time_and_file() {
     assert_eq!(broker.json(&words("topic list"), b"")[0]["records"], 1);
 
     broker.ok(&words("topic alter t -c cleanup.policy=compact"), b"");
-    assert_refused(&broker, "topic delete-records t --before end --dry-run", "", "only compacted");
+    assert_refused(
+        &broker,
+        "topic delete-records t --before end --dry-run",
+        "",
+        "has cleanup.policy=compact",
+    );
 }
 
 #[test]

@@ -207,4 +207,4 @@ macro_rules! replies {
     };
 }
 
-replies!(ShareGroupHeartbeatReply: true, ListShareGroupsReply: false, DescribeShareGroupReply: false, DescribeGroupConfigsReply: false);
+replies!(ShareGroupHeartbeatReply: false, ListShareGroupsReply: false, DescribeShareGroupReply: false, DescribeGroupConfigsReply: false);

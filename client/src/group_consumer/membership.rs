@@ -315,7 +315,11 @@ impl Membership {
     fn handle_refusal(&mut self, refusal: Refusal) {
         match refusal.code {
             ErrorCode::UnknownMember | ErrorCode::FencedMemberEpoch | ErrorCode::StaleMemberEpoch => {
-                tracing::info!(group = self.group, reason = refusal.message, "removed from the group");
+                tracing::info!(
+                    group = self.group,
+                    reason = refusal.message,
+                    "this consumer was removed from its group"
+                );
                 self.mark_lost();
             }
             _ => {

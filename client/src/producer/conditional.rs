@@ -173,7 +173,9 @@ impl Producer {
         for record in &records {
             if record.topic != partition.topic || record.partition.is_some_and(|it| it != partition.partition)
             {
-                return Err(invalid("a record names another topic or partition".into()));
+                return Err(invalid(
+                    "one of the records is addressed to a different topic or partition".into(),
+                ));
             }
             let record_bytes = check_size(record, bytes_max)?;
             if !batch.fits(record_bytes, bytes_max)

@@ -221,7 +221,8 @@ impl<'a> BrokerStream<'a> {
                 }
             }
             if let Some(offset) = missing {
-                let reason = corruption.unwrap_or_else(|| "the broker did not send it".into());
+                let reason =
+                    corruption.unwrap_or_else(|| "the broker locked the record but did not send it".into());
                 let (topic, partition) = (topic.to_string(), PartitionIndex(partition.1));
                 self.shared.report(QueueError::Corrupt { topic, partition, offset, reason });
             }
@@ -240,7 +241,8 @@ impl<'a> BrokerStream<'a> {
             inbox.has_warned_of_due_time = true;
             tracing::warn!(
                 group = self.shared.group,
-                "a record was delivered before its due time: set the group's config raftline.due.header to {DUE_HEADER}"
+                "a delayed record was delivered before its due time. To enable delays, set the share group's config \
+                 raftline.due.header to {DUE_HEADER}"
             );
         }
         inbox.deliveries.extend(deliveries);
@@ -311,7 +313,7 @@ impl<'a> BrokerStream<'a> {
         self.commands.1.close();
         self.give_back(|_| true);
         for command in std::mem::take(&mut self.unconfirmed).into_values().flatten() {
-            let reason = format!("the connection to the broker ended before its answer ({cause})");
+            let reason = format!("the connection ended before the broker answered ({cause})");
             self.confirm(command, Err(AcknowledgeError::OutcomeUnknown { reason }));
         }
         while let Some(command) = self.queued.pop().or_else(|| self.commands.1.try_recv().ok()) {

@@ -18,7 +18,7 @@ pub enum QueueError {
     /// Records could not be decoded. They were released, so the group gives up on them at its delivery limit.
     #[error(
         "the record at offset {offset} of topic `{topic}` partition {partition} cannot be decoded ({reason}), so it \
-         was released. Check the broker's log output"
+         was released for redelivery. Check the broker's log output"
     )]
     Corrupt {
         topic: String,
@@ -44,7 +44,7 @@ pub enum AcknowledgeError {
     #[error("the acknowledgement had no effect: {reason}")]
     LockLost { reason: String },
     /// The request was sent, but its result is unknown.
-    #[error("the acknowledgement may have had no effect: {reason}")]
+    #[error("the acknowledgement may or may not have taken effect: {reason}")]
     OutcomeUnknown { reason: String },
     /// The broker rejected the request, for example because a permission is missing. The record stays locked until its
     /// lock expires.
@@ -67,7 +67,7 @@ impl AcknowledgeError {
     }
 
     pub(super) fn lock_lost(cause: &str) -> Self {
-        Self::LockLost { reason: format!("{cause}, so the record's lock has ended") }
+        Self::LockLost { reason: format!("{cause}, so this consumer lost its lock on the record") }
     }
 
     pub(super) fn stopped() -> Self {

@@ -61,7 +61,7 @@ impl ShareMember {
         let result = timeout(shared.cluster.config.request_timeout, streams.close()).await;
         self.heartbeat.member_epoch = LEAVE;
         if let Err(error) = self.admin.share_heartbeat(LEAVE_TIMEOUT, &self.heartbeat).await {
-            tracing::debug!(%error, "failed to leave a share group, which removes the member after its timeout");
+            tracing::debug!(%error, "failed to leave the share group; this member stays listed until its session times out");
         }
         result.unwrap_or_else(|_| Err(AcknowledgeError::stopped()))
     }

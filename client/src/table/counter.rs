@@ -34,7 +34,7 @@ impl Sequence {
             if last < size {
                 return Err(self.table.invalid_counter(
                     &self.key,
-                    "its value is negative, so it cannot be used to generate ids",
+                    "the key's value is negative, so it cannot be used to generate ids",
                 ));
             }
             self.reserved = Some((last - size + 1).unsigned_abs()..=last.unsigned_abs());
@@ -59,7 +59,8 @@ impl Table {
                 Some(entry) => {
                     let number =
                         std::str::from_utf8(&entry.value).ok().and_then(|text| text.parse::<i64>().ok());
-                    let invalid = || self.invalid_counter(key, "its value is not a decimal 64-bit integer");
+                    let invalid =
+                        || self.invalid_counter(key, "the key's value is not a decimal 64-bit integer");
                     (number.ok_or_else(invalid)?, entry.mod_revision, entry.lease)
                 }
                 None => (0, Revision(0), None),

@@ -17,7 +17,8 @@ pub enum TableError {
     NotFound { table: String },
     /// The name belongs to an ordinary topic, or to a table for another API.
     #[error(
-        "topic `{table}` is not a table of the required kind: choose another name (`raftline table list` shows the tables)"
+        "`{table}` is an ordinary topic, or a table for a different API (etcd or Redis) than this request uses. \
+         `raftline table list` shows the tables and their kinds"
     )]
     NotATable { table: String },
     /// The table has discarded the history that a scan or watch needs.
@@ -43,8 +44,9 @@ pub enum TableError {
     LeaseEnded { table: String },
     /// A holder or waiter lost its place in a lock or election, because its lease ended or its key was deleted.
     #[error(
-        "this client lost its place in the lock or election `{name}` in table `{table}`, because its lease ended \
-         or its key was deleted. Try again. If this process or the cluster was stalled, use a longer time to live"
+        "this client lost its place in the lock or election `{name}` in table `{table}`, because the client's lease \
+         ended or its lock key was deleted. Try again. If this process or the cluster was stalled, use a longer \
+         lease TTL"
     )]
     LockLost {
         table: String,
@@ -83,8 +85,8 @@ pub enum TableError {
     },
     /// A write got no answer. It may have taken effect, or may still do so.
     #[error(
-        "the request to {action} in table `{table}` may or may not have taken effect: read the keys before you \
-         repeat it. Cause: {last_failure}"
+        "the request to {action} in table `{table}` may or may not have taken effect. Read the keys to find out \
+         before you retry. Cause: {last_failure}"
     )]
     OutcomeUnknown {
         table: String,

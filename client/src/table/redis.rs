@@ -75,7 +75,7 @@ impl RedisTable {
         &self,
         commands: &[C],
     ) -> Result<Vec<RedisReply>, TableError> {
-        let (count, action) = (commands.len(), "execute commands");
+        let (count, action) = (commands.len(), "execute Redis commands");
         let commands = commands
             .iter()
             .map(|command| encode_command(command.as_ref()))
@@ -93,7 +93,10 @@ impl RedisTable {
     /// Returns the table's regions with their leaders and sizes.
     pub async fn status(&self) -> Result<RedisTableStatus, TableError> {
         let call = |session, request| async move { stub(session).describe_regions(request).await };
-        let reply = self.0.request("describe the regions", Resend::Always, DescribeRequest {}, call).await?;
+        let reply = self
+            .0
+            .request("describe the Redis table regions", Resend::Always, DescribeRequest {}, call)
+            .await?;
         Ok(RedisTableStatus {
             is_sharded: reply.is_sharded,
             regions: reply.regions.into_iter().map(region).collect(),
@@ -106,7 +109,10 @@ impl RedisTable {
     /// [`TableError::Refused`] if the table is not sharded, a region already starts there, or another split is running.
     pub async fn begin_split(&self, slot: u32) -> Result<(), TableError> {
         let call = |session, request| async move { stub(session).split_region(request).await };
-        self.0.request("split a region", Resend::Always, SplitRequest { slot }, call).await.map(drop)
+        self.0
+            .request("split a Redis table region", Resend::Always, SplitRequest { slot }, call)
+            .await
+            .map(drop)
     }
 }
 

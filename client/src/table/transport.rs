@@ -73,7 +73,7 @@ impl Table {
                     () = Box::pin(self.cluster.wait_until_unresponsive(&address)), if resend == Resend::Always => {
                         CallFailure::MaybeExecuted("the broker does not respond".to_owned())
                     }
-                    () = tokio::time::sleep_until(deadline) => CallFailure::MaybeExecuted("no answer in time".to_owned()),
+                    () = tokio::time::sleep_until(deadline) => CallFailure::MaybeExecuted("no answer within the request timeout".to_owned()),
                 },
                 Err(error) => CallFailure::NotExecuted(error.to_string()),
             };

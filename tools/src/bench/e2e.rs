@@ -76,7 +76,10 @@ pub async fn run(common: &GlobalOptions, args: LoadArgs) -> anyhow::Result<()> {
     let _ = total.send(Some(acknowledged));
     let read = tokio::time::timeout(common.timeout(), reader).await;
     let (latencies, bytes) = read.map_err(|_| {
-        anyhow::anyhow!("some acknowledged records did not arrive within --timeout {} s", common.timeout)
+        anyhow::anyhow!(
+            "some acknowledged records did not reach the consumer within --timeout {} s",
+            common.timeout
+        )
     })???;
     bar.abort();
     let records = latencies.count();

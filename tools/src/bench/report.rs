@@ -196,7 +196,7 @@ fn to_text(measured: &BenchResult) -> String {
         let unsent = count(measured.unsent);
         text += &format!(
             "records scheduled but never sent: {unsent}. The load generator fell behind and the run ended first. \
-             Their waiting time is not fully counted, so the true latencies are higher\n"
+             The waiting time of these records is not fully counted, so the true latencies are higher\n"
         );
     }
     if let Some(costs) = &measured.costs {

@@ -17,7 +17,8 @@ use tokio::task::JoinSet;
 /// The options of `raftline bench table`.
 #[derive(Clone, Debug, Args)]
 pub struct TableBenchArgs {
-    /// Table of any kind. Its keys that start with `bench:` are overwritten. It is created if necessary, and kept.
+    /// The etcd or Redis table to use. Its keys that start with `bench:` are overwritten. It is created if necessary,
+    /// and kept.
     #[arg(long, default_value = "bench-table")]
     table: String,
     /// Create the table for Redis' protocol instead of etcd's API.
@@ -29,7 +30,7 @@ pub struct TableBenchArgs {
     /// Size of each value in bytes.
     #[arg(long, value_name = "BYTES", default_value_t = 100, value_parser = parse_size)]
     size: usize,
-    /// Share of reads among the operations.
+    /// Percentage of the operations that are reads.
     #[arg(long, value_name = "PERCENT", default_value_t = 90, value_parser = clap::value_parser!(u32).range(..=100))]
     reads: u32,
     /// Number of concurrent clients.
@@ -59,7 +60,7 @@ pub(super) async fn run(common: &GlobalOptions, args: TableBenchArgs) -> anyhow:
     for first in (0..args.keys).step_by(at_once) {
         let writes: Vec<_> =
             (first..args.keys).take(at_once).map(|number| (key(number), Some(&value))).collect();
-        table.send(&writes).await.context("cannot write the benchmark's keys")?;
+        table.send(&writes).await.context("the benchmark stopped while loading its initial keys")?;
     }
     let start = clock::monotonic();
     let schedule = Schedule {
@@ -136,7 +137,7 @@ impl AnyTable {
                 });
                 for reply in table.execute(&commands.collect::<Vec<Vec<&[u8]>>>()).await? {
                     if let RedisReply::Error(text) = reply {
-                        bail!("table `{}` answered: {text}", table.name());
+                        bail!("a Redis command on table `{}` failed: {text}", table.name());
                     }
                 }
             }

@@ -20,11 +20,15 @@ use tokio::time::Instant;
 /// The request fails.
 pub async fn set_cordoned(common: &GlobalOptions, node: u32, cordoned: bool) -> anyhow::Result<()> {
     common.client().await?.admin().set_cordoned(NodeId(node), cordoned).await?;
-    let gets = if cordoned { "no new replicas" } else { "new replicas again" };
+    let state = if cordoned {
+        "cordoned: no new replicas will be placed on it"
+    } else {
+        "uncordoned: new replicas can be placed on it"
+    };
     print_outcome(
         common,
         &json!({ "node": node, "cordoned": cordoned }),
-        &format!("broker {node} gets {gets}"),
+        &format!("broker {node} is {state}"),
     )
 }
 
@@ -128,8 +132,11 @@ pub async fn replace(
             said = Instant::now();
             let held = partitions(&metadata).filter(|found| found.replicas.contains(&node)).count();
             let backlog = backlog_suffix(Backlogs::fetch(&admin, &metadata).await.of_node(node));
-            let _ =
-                writeln!(io::stderr(), "broker {node} has {} of {held} replicas again{backlog}", held - left);
+            let _ = writeln!(
+                io::stderr(),
+                "broker {node} has rebuilt {} of {held} replicas{backlog}",
+                held - left
+            );
         }
         tokio::time::sleep(POLL).await;
     }

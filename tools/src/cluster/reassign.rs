@@ -51,11 +51,12 @@ pub async fn run(
         Reassignment::Add if !find_broker(&metadata, node)?.alive => {
             bail!("broker {node} does not answer: start it first, with --join if it is new")
         }
-        Reassignment::Add => {
-            (Layout::of(&metadata).plan_add(node), format!("broker {node} has its share of the replicas"))
-        }
+        Reassignment::Add => (
+            Layout::of(&metadata).plan_add(node),
+            format!("broker {node} has its fair share of the replicas"),
+        ),
         Reassignment::Drain => {
-            (checked_drain_plan(&metadata, node)?, format!("broker {node} has no replicas of partitions"))
+            (checked_drain_plan(&metadata, node)?, format!("broker {node} has no partition replicas"))
         }
         Reassignment::Cancel => return cancel(common, &admin, &metadata, node).await,
     };
@@ -312,7 +313,7 @@ fn print_moves(
             about["done"] = Value::from(!no_wait || moved.is_empty());
             print_json(&about)?;
         }
-        OutputFormat::Text if moved.is_empty() => print(&format!("{said} already: nothing moves\n"))?,
+        OutputFormat::Text if moved.is_empty() => print(&format!("{said} already, so nothing was moved\n"))?,
         OutputFormat::Text if no_wait => print(&format!(
             "Moving {} partitions: follow the progress with `raftline partition list`\n",
             moved.len()

@@ -269,7 +269,7 @@ pub async fn partitions(
         tokio::time::sleep(POLL).await;
     }
     let done = format!(
-        "partitions recovered: {} of {}. Each has only one replica until other brokers are back\n",
+        "partitions recovered: {} of {}. Each recovered partition has only one replica until other brokers are back\n",
         orders.len(),
         losses.len()
     );
@@ -348,8 +348,8 @@ pub async fn metadata(common: &GlobalOptions, args: RecoverArgs) -> anyhow::Resu
         0 => String::new(),
         count => format!(
             "Broker {node} has {count} metadata changes that may never have been committed. The recovery \
-             keeps them. If they create or move partitions, `raftline partition recover --all` lists those \
-             partitions afterwards. If they add a broker that is unreachable, that broker's data directory \
+             keeps them. If those changes create or move partitions, `raftline partition recover --all` lists those \
+             partitions afterwards. If they add an unreachable broker, that broker's data directory \
              is abandoned too.\n"
         ),
     };

@@ -27,7 +27,8 @@ pub(super) struct ShareArgs {
     /// With --share: release each record for another delivery, instead of accepting it.
     #[arg(long, requires = "share")]
     release: bool,
-    /// With --share: reject each record, so that it becomes a dead letter or is skipped.
+    /// With --share: reject each record, so that it goes to the group's dead-letter topic, or is skipped if there is
+    /// none.
     #[arg(long, requires = "share", conflicts_with = "release")]
     reject: bool,
 }
@@ -53,8 +54,8 @@ pub(super) async fn run(
         let consumer = client.queue_consumer(group, topics, config).await?;
         if starts_at_end {
             note(&format!(
-                "note: share group {group} is new, so it receives only new records. To read existing ones, stop it \
-                 and run `raftline share reset`"
+                "note: share group {group} is new, so it receives only new records. To read existing records, stop \
+                 the group's consumers and run `raftline share reset`"
             ));
         }
         Ok((partitions, consumer))
@@ -63,7 +64,7 @@ pub(super) async fn run(
     let printed = print_all(common, &admin, (group, &partitions), &mut consumer, args, stops).await;
     let closed = timeout(common.timeout(), consumer.close()).await;
     printed?;
-    let unconfirmed = "the last records may be delivered again";
+    let unconfirmed = "the last records were printed, but may be delivered again";
     closed
         .ok()
         .with_context(|| format!("{unconfirmed}: no broker answered within --timeout"))?

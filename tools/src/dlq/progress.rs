@@ -33,8 +33,9 @@ impl RedriveProgress {
             return Ok(());
         }
         match admin.create_topic(&topic).await {
-            Err(error) if error.code() != Some(ErrorCode::TopicExists) => Err(error)
-                .with_context(|| format!("cannot create topic {TOPIC}, which records the redriven letters")),
+            Err(error) if error.code() != Some(ErrorCode::TopicExists) => Err(error).with_context(|| {
+                format!("cannot create topic {TOPIC}, which stores the progress of `dlq redrive`")
+            }),
             Ok(_) | Err(_) => Ok(()),
         }
     }
@@ -51,7 +52,7 @@ impl RedriveProgress {
     /// seems absent, because a broker with outdated metadata must not cause a second redrive.
     pub async fn read_existing(common: &GlobalOptions, client: &Client) -> anyhow::Result<Self> {
         let (admin, partition) = (client.admin(), TopicPartition::new(TOPIC, PartitionIndex(0)));
-        let unreadable = || format!("cannot read topic {TOPIC}, which records the redriven letters");
+        let unreadable = || format!("cannot read topic {TOPIC}, which stores the progress of `dlq redrive`");
         let (start, end) =
             offset_ranges(&admin, std::slice::from_ref(&partition)).await.with_context(unreadable)?[0];
         let mut reader = RangeReader::new(common, client, &partition, start..end, Isolation::ReadCommitted);
@@ -97,7 +98,8 @@ impl LetterPartition {
 pub(super) fn check_name(topic: &str) -> anyhow::Result<()> {
     ensure!(
         topic.starts_with(DEAD_LETTER_PREFIX),
-        "`{topic}` is not a dead-letter topic, whose names start with `{DEAD_LETTER_PREFIX}`: see `raftline dlq list`"
+        "`{topic}` is not a dead-letter topic, because its name does not start with `{DEAD_LETTER_PREFIX}`: see \
+         `raftline dlq list`"
     );
     Ok(())
 }

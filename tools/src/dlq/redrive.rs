@@ -22,12 +22,12 @@ use std::sync::Arc;
 /// The options of `raftline dlq redrive`.
 #[derive(Debug, Args)]
 pub struct RedriveArgs {
-    /// Dead-letter topic whose letters to redrive.
+    /// Dead-letter topic whose records to resend.
     topic: String,
     /// Stop after this many records.
     #[arg(long, short = 'n', value_name = "COUNT")]
     number: Option<u64>,
-    /// Skip a letter whose record is gone, instead of stopping at it. Later redrives skip it too.
+    /// Skip a dead-letter record whose original is missing, instead of stopping at it. Later redrives skip it too.
     #[arg(long)]
     skip_missing: bool,
     /// Show what would be redriven, and change nothing.
@@ -79,7 +79,9 @@ pub(super) async fn run(common: &GlobalOptions, client: &Client, args: RedriveAr
             Some(client.transactional_producer(id, TransactionConfig::default().producer(sending)).await?);
     }
     let result = redrive.all().await.map_err(|error| match error.downcast_ref() {
-        Some(TransactionError::Fenced { .. }) => anyhow!("another redrive of {} has taken over", args.topic),
+        Some(TransactionError::Fenced { .. }) => {
+            anyhow!("another `dlq redrive` of {} has taken over", args.topic)
+        }
         _ => error,
     });
     let Redrive { producer, committed, .. } = redrive;
@@ -150,13 +152,17 @@ impl Redrive<'_> {
                         records.push(record);
                     }
                     Err(why) if self.args.skip_missing => {
-                        note(&format!("warning: skipped letter {}@{offset}, because {why}", found.partition));
+                        note(&format!(
+                            "warning: skipped the dead-letter record at offset {offset} of {}, because {why}",
+                            found.partition
+                        ));
                         totals.missing += 1;
                     }
                     Err(why) => {
                         let place = &found.partition;
                         failure = Some(anyhow!(
-                            "letter {place}@{offset} cannot be redriven, because {why}. To skip it, add --skip-missing"
+                            "the dead-letter record at offset {offset} of {place} cannot be redriven, because {why}. \
+                             To skip it, add --skip-missing"
                         ));
                         break;
                     }
@@ -181,12 +187,16 @@ impl Redrive<'_> {
         letter: ConsumedRecord,
         originals: &mut HashMap<Origin, ConsumedRecord>,
     ) -> Result<Record, String> {
-        let origin = Origin::of(&letter).ok_or("it lacks the headers that name its record")?;
+        let origin = Origin::of(&letter).ok_or("it lacks the headers that identify the original record")?;
         if self.sources.get(&origin.partition).is_none_or(Option::is_none) {
-            return Err(format!("its partition {} does not exist", origin.partition));
+            return Err(format!("its source partition {} does not exist", origin.partition));
         }
         let content = if letter::has_copy(&letter) { Some(letter) } else { originals.remove(&origin) };
-        let gone = || format!("it has no copy of its record, and {origin} is no longer in the log");
+        let gone = || {
+            format!(
+                "it holds no copy of the original record, and the original at {origin} is no longer in the log"
+            )
+        };
         content.map(|content| origin.record(content)).ok_or_else(gone)
     }
 
@@ -257,13 +267,15 @@ impl Totals {
             lines.push(format!("{verb} {} to {topic}", counted(*records, "record")));
         }
         for (number, why) in [
-            (self.duplicates, "whose record was already redriven"),
-            (self.missing, "whose record is missing"),
+            (self.duplicates, "whose original was already redriven"),
+            (self.missing, "whose original is missing"),
         ] {
-            lines.extend((number > 0).then(|| format!("{skip} {} {why}", counted(number, "letter"))));
+            lines.extend(
+                (number > 0).then(|| format!("{skip} {} {why}", counted(number, "dead-letter record"))),
+            );
         }
         if lines.is_empty() {
-            lines.push(format!("No letters were redriven from {}", args.topic));
+            lines.push(format!("No records were redriven from {}", args.topic));
         }
         let topics: Vec<_> = self
             .records

@@ -35,8 +35,8 @@ pub(super) async fn find(admin: &Admin, of: &TopicPartition, end: Offset) -> Opt
     let (name, remedy) = match listed.transactions.first().filter(|it| it.state == "Ongoing") {
         Some(it) => (
             format!("the open transaction of {:?} ({details})", it.transactional_id),
-            "Check that producer, wait for the transaction's timeout, or pass that id to `raftline transaction \
-             abort`",
+            "Check that producer, wait for the transaction's timeout, or pass the transactional id to \
+             `raftline transaction abort`",
         ),
         None => (format!("an open transaction ({details})"), unknown),
     };

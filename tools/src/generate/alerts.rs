@@ -206,7 +206,8 @@ const ALERTS: &[Alert] = &[
         query: "raftline_share_group_pending_dead_letters{JOB} > 0",
         minutes: 10,
         severity: WARNING,
-        summary: "Share group {{ $labels.group }} has {{ $value }} dead letters that are not written yet.",
+        summary: "Share group {{ $labels.group }} has {{ $value }} records waiting to be written to its \
+                  dead-letter topic.",
         remedy: "`raftline share configs GROUP` names the dead-letter topic. That topic must exist, have a \
             leader, and have `errors.deadletterqueue.group.enable=true`; `raftline share alter GROUP \
             --create-dlq` creates it. If a write to that topic fails, the leader of the source partition logs \

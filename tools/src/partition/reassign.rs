@@ -23,8 +23,8 @@ pub struct MoveArgs {
     /// Target brokers, preferred leader first, for example 4,1,2.
     #[arg(long, value_name = "NODE,...", value_delimiter = ',', required_unless_present = "cancel")]
     replicas: Vec<u32>,
-    /// Add a witness: a broker that votes, but stores no records and never leads. It can never hold a full replica of
-    /// this partition, before or after.
+    /// Add a witness: a broker that votes, but stores no records and never leads. That broker must never have held a
+    /// full replica of this partition, and cannot hold one later.
     #[arg(long, value_name = "NODE", conflicts_with = "cancel")]
     witness: Option<u32>,
     /// Let the cluster choose the preferred leader for balance. By default, the first replica stays preferred.

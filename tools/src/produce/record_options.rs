@@ -43,8 +43,8 @@ pub(super) struct RecordArgs {
     /// Timestamp for lines that have none: 2026-11-22T08:30+01:00, '2 hours ago' [default: the send time].
     #[arg(long, value_name = "TIME", value_parser = time::parse_flag, allow_hyphen_values = true)]
     timestamp: Option<i64>,
-    /// Make each record due after this time, such as 30s or 2h; a plain number is seconds. Only share groups whose
-    /// config raftline.due.header is raftline-due wait for it.
+    /// Delay each record's delivery by this time, such as 30s or 2h; a plain number is seconds. The delay applies only
+    /// to share groups with the config raftline.due.header=raftline-due.
     #[arg(long, value_name = "DURATION", value_parser = crate::units::seconds)]
     delay: Option<f64>,
 }

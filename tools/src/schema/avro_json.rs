@@ -65,7 +65,7 @@ pub(super) fn from_json(value: &Value, schema: &Schema, types: &Types<'_>) -> an
             rounded => AvroValue::Float(rounded),
         },
         Schema::Double => AvroValue::Double(parse_float(value).ok_or_else(|| wrong("a number"))?),
-        Schema::String => AvroValue::String(value.as_str().ok_or_else(|| wrong("a text"))?.to_owned()),
+        Schema::String => AvroValue::String(value.as_str().ok_or_else(|| wrong("a string"))?.to_owned()),
         Schema::Bytes => AvroValue::Bytes(bytes(value)?),
         Schema::Fixed(fixed) => {
             let bytes = bytes(value)?;
@@ -76,7 +76,7 @@ pub(super) fn from_json(value: &Value, schema: &Schema, types: &Types<'_>) -> an
         }
         Schema::Decimal(decimal) => AvroValue::Decimal(unscaled(value, decimal)?.into()),
         Schema::Enum(known) => {
-            let symbol = value.as_str().ok_or_else(|| wrong("a text"))?;
+            let symbol = value.as_str().ok_or_else(|| wrong("a string"))?;
             let at = known.symbols.iter().position(|known| known == symbol);
             let at = at.ok_or_else(|| wrong(&format!("one of {}", known.symbols.join(", "))))?;
             AvroValue::Enum(u32::try_from(at)?, symbol.to_owned())

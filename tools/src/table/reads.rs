@@ -24,7 +24,7 @@ pub struct GetArgs {
     /// The key to read.
     #[arg(value_parser = key_parser())]
     pub(super) key: Bytes,
-    /// Accept a stale value from one replica, which works without a majority.
+    /// Read from one replica, even if no majority is available. The value may be stale.
     #[arg(long)]
     serializable: bool,
 }
@@ -48,7 +48,7 @@ pub struct ScanArgs {
     /// Read the table as it was at this revision [default: the latest].
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     pub(super) revision: Option<u64>,
-    /// Accept stale values from one replica, which works without a majority.
+    /// Read from one replica, even if no majority is available. The values may be stale.
     #[arg(long)]
     serializable: bool,
 }

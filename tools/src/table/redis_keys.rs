@@ -126,7 +126,7 @@ async fn execute(table: &RedisTable, commands: &[Vec<&[u8]>]) -> anyhow::Result<
     let replies = table.execute(commands).await?;
     for reply in &replies {
         if let RedisReply::Error(text) = reply {
-            bail!("table `{}` answered: {}", table.name(), printable(text));
+            bail!("a Redis command on table `{}` failed: {}", table.name(), printable(text));
         }
     }
     Ok(replies)

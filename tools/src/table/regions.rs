@@ -31,8 +31,9 @@ pub(super) async fn split(common: &GlobalOptions, args: SplitArgs) -> anyhow::Re
     let slot = bounded(common, Box::pin(begin(&table, &args))).await?;
     let name = &args.table;
     if args.no_wait {
-        let text =
-            format!("Splitting at slot {slot}. Follow the split with `raftline table describe {name}`\n");
+        let text = format!(
+            "Splitting at hash slot {slot}. Follow the split with `raftline table describe {name}`\n"
+        );
         return common.print(&text, &json!({ "table": name, "slot": slot, "done": false }));
     }
     // The copy takes time in proportion to the region's size, so --timeout limits only each check.
@@ -42,7 +43,7 @@ pub(super) async fn split(common: &GlobalOptions, args: SplitArgs) -> anyhow::Re
         if let Some(RegionStatus { partition, slots, .. }) = regions.iter().find(|it| it.slots.start == slot)
         {
             let text = format!(
-                "Split table {name}: the new region {partition} has slots {slot}-{}\n",
+                "Split table {name}: the new region {partition} has hash slots {slot}-{}\n",
                 slots.end - 1
             );
             return common
@@ -68,7 +69,7 @@ async fn begin(table: &RedisTable, args: &SplitArgs) -> anyhow::Result<u32> {
                         args.table
                     )
                 })?;
-            ensure!(slots.len() > 1, "region {partition} has only one slot, so it cannot be split");
+            ensure!(slots.len() > 1, "region {partition} has only one hash slot, so it cannot be split");
             splitting_at.or(size.and_then(|size| size.middle_slot)).unwrap_or(slots.start.midpoint(slots.end))
         }
     };

@@ -18,7 +18,7 @@ pub(super) struct KeySelection {
     /// Select this key and all greater ones.
     #[arg(long, value_name = "KEY", value_parser = key_parser())]
     from: Option<Bytes>,
-    /// Select the keys below this one.
+    /// Select the keys that sort before this one.
     #[arg(long, value_name = "KEY", value_parser = key_parser())]
     until: Option<Bytes>,
 }
@@ -60,7 +60,7 @@ impl KeySelection {
 /// Accepts any bytes except none. An unset shell variable in `--prefix "$P"` must not select the whole table.
 pub(super) fn key_parser() -> impl TypedValueParser<Value = Bytes> {
     OsStringValueParser::new().try_map(|text| {
-        if text.is_empty() { Err("it must not be empty") } else { Ok(Bytes::from(text.into_vec())) }
+        if text.is_empty() { Err("the value must not be empty") } else { Ok(Bytes::from(text.into_vec())) }
     })
 }
 

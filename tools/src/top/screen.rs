@@ -91,7 +91,7 @@ fn draw_detail(frame: &mut Frame<'_>, area: Rect, snapshot: &TopSnapshot, view: 
     let inner = block.inner(area);
     frame.render_widget(block, area);
     let Some(row) = table.rows.iter().find(|row| row.name == *name) else {
-        return frame.render_widget("The brokers no longer report it.", inner);
+        return frame.render_widget("The brokers no longer report metrics for this item.", inner);
     };
     let (headings, now) = (table.headings(), table.cells(row));
     let chart = |column: usize| {

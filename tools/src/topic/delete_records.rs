@@ -90,7 +90,10 @@ pub(super) async fn run(common: &GlobalOptions, args: DeleteRecordsArgs) -> anyh
             Err(error) if total(&plan[..done]) == 0 => return Err(error.into()),
             Err(error) => {
                 report(common, &plan[..done], &args)?;
-                bail!("stopped at {}, after the partitions listed: {error}", plan[done].partition);
+                bail!(
+                    "records were deleted from the partitions listed above, but the command stopped at {}: {error}",
+                    plan[done].partition
+                );
             }
         }
     }
@@ -151,7 +154,8 @@ async fn plan(admin: &Admin, wanted: BTreeMap<TopicPartition, StartAt>) -> anyho
                 .configs
                 .iter()
                 .all(|config| config.name != "cleanup.policy" || config.value.contains("delete")),
-            "records cannot be deleted, because {topic} is only compacted. Add `delete` to its cleanup.policy first"
+            "records cannot be deleted, because {topic} has cleanup.policy=compact. Add `delete` to its \
+             cleanup.policy first"
         );
     }
     let mut plan = Vec::new();
@@ -162,7 +166,7 @@ async fn plan(admin: &Admin, wanted: BTreeMap<TopicPartition, StartAt>) -> anyho
                 ensure!(
                     offset <= end,
                     "nothing was deleted, because {partition} ends at offset {end}: choose that offset or a lower one, \
-                     or use --partition. A time needs the prefix @"
+                     or use --partition. If you meant a timestamp, write it as @TIME"
                 );
                 offset
             }

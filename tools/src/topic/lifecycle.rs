@@ -127,7 +127,7 @@ async fn change_each(
         print_json(&documents)?;
     }
     let skipped = match names.get(documents.len()) {
-        Some(next) => format!(", and the topics from {next} on were not tried"),
+        Some(next) => format!("; {next} and the topics after it were not tried"),
         None => String::new(),
     };
     ensure!(failed == 0, "{failed} of {} topics could not be {done}{skipped}", names.len());

@@ -118,7 +118,7 @@ async fn coordinated(admin: &Admin, suspects: &[Suspect]) -> anyhow::Result<BTre
     let listed = admin.transactions(OPEN_STATES.map(String::from).into(), producers).await?;
     ensure!(
         !listed.is_incomplete,
-        "hanging transactions cannot be told from others, because you may not describe every transactional id: ask \
+        "cannot identify hanging transactions, because you lack permission to describe some transactional ids: ask \
          for the permission `describe transactional-id:*`"
     );
     for transaction in listed.transactions {

@@ -90,7 +90,7 @@ fn the_table_commands_work_for_both_kinds_of_redis_table() {
         let refused = |command: &str| broker.refused(&words(&line(command)), b"");
         run(&format!("create @ {option}"));
         assert!(run(&format!("create @ {option} --if-not-exists")).contains("already exists"));
-        assert!(refused("create @ --if-not-exists").contains("required kind"));
+        assert!(refused("create @ --if-not-exists").contains("but its kind is redis"));
         for key in ["a/1", "a/2", "b"] {
             run(&format!("put @ {key} old --if-absent"));
         }
@@ -144,7 +144,9 @@ fn regions_split_by_size_and_clients_are_redirected_to_their_leaders() {
     three.text(&words("bench table --table redis --keys 700 --duration 0"));
     until_said("2 regions", || three.text(&words("table list")));
     until_said("false", || three.text(&words("table describe redis")).contains("splitting").to_string());
-    assert!(three.text(&words("table split redis --at 100")).contains("the new region 2 has slots 100-"));
+    assert!(
+        three.text(&words("table split redis --at 100")).contains("the new region 2 has hash slots 100-")
+    );
     assert_eq!(three.run(&words("table describe redis")).1["keys"], 700);
 
     until_said("one owner", || {
