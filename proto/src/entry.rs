@@ -364,9 +364,9 @@ impl core::fmt::Display for EntryError {
                 write!(formatter, "checksum mismatch: {stored:08x} stored, {computed:08x} computed")
             }
             Self::Payload { kind, reason } => {
-                write!(formatter, "the payload is not a valid {kind:?} entry: {reason}")
+                write!(formatter, "the {kind:?} entry is corrupt or in an unsupported format: {reason}")
             }
-            Self::Batch(reason) => write!(formatter, "the payload is not a valid batch: {reason}"),
+            Self::Batch(reason) => write!(formatter, "the entry's record batch is corrupt: {reason}"),
             Self::Stamp { id, what, header, batch } => {
                 write!(
                     formatter,

@@ -113,7 +113,8 @@ pub enum Damage {
     /// The log ends before the position known to have been fsynced, although none of its bytes is invalid. Data was
     /// zeroed or a segment is missing.
     #[error(
-        "the log ends too early: the rest of the file was zeroed, or the next segment file or the broker's journal is missing"
+        "the log ends too early: either the rest of the file was zeroed, or a file is missing (the next \
+         segment or the write-ahead journal)"
     )]
     Missing,
 }

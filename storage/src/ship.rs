@@ -273,7 +273,7 @@ fn name(header: SegmentHeader, bytes: u64) -> SealedSegment {
 fn misfit() -> io::Error {
     io::Error::new(
         io::ErrorKind::InvalidData,
-        "the segment files received from the leader do not match the leader's list of them",
+        "the segment files received from the leader do not match the list of files that the leader announced",
     )
 }
 

@@ -120,7 +120,7 @@ fn configs_are_set_validated_and_reset() {
     assert_refused(&broker, "share alter g -c share.heartbeat.interval.ms=50s", "must be below");
     run(&broker, &format!("share alter late -c {DEAD_LETTERS}=dlq.late"), "");
     run(&broker, "topic create dlq.late", "");
-    assert_refused(&broker, "share alter late --create-dlq", "does not accept dead letters");
+    assert_refused(&broker, "share alter late --create-dlq", "does not accept dead-letter records");
     assert_eq!(backoff(), "120000");
     run(&broker, "share alter g --reset raftline.retry.backoff.ms", "");
     assert_eq!(backoff(), "0");

@@ -22,7 +22,7 @@ fn a_lost_data_directory_is_replaced_by_one_command() {
     // Retry until the other brokers have noticed that it is down.
     let given_up = loop {
         let said = three.text(&["cluster", "replace", "3", "--no-wait"]);
-        if !said.contains("it answers") {
+        if !said.contains("the broker is up") {
             break said;
         }
     };

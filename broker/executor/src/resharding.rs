@@ -54,7 +54,7 @@ impl<D: Disk> Resharding<'_, D> {
         let old_shards = self.gather()?;
         let obstacle = if old_shards.state.deletions_through == GROUPS_UNKNOWN {
             // Every new shard would inherit the unknown groups, and shard 0 cannot start in that state.
-            "this broker must first rebuild its lost file of Raft election votes"
+            "this broker must first rebuild the lost file that stores its Raft election votes"
         } else {
             match self.stage(&old_shards, wanted) {
                 Ok(generations) => {

@@ -65,9 +65,9 @@ pub enum ShardDirsError {
     },
     /// A part of the directory was replaced by a copy.
     #[error(
-        "{file} is a copy, unlike the rest of the data directory. Any data that the broker acknowledged \
-         after the copy was made is missing. Put the original back. If the copy was made while the broker \
-         was stopped, and the broker has not run since, the copy can be adopted"
+        "{file} is a copy, while the rest of the data directory is the original. Any data that the broker \
+         acknowledged after the copy was made is missing. Put the original back. If the copy was made while \
+         the broker was stopped, and the broker has not run since, the copy can be adopted"
     )]
     Copied { file: PathBuf },
     /// A shard's file of Raft terms and votes is an old copy: it has been opened fewer times than the identity file

@@ -62,7 +62,7 @@ async fn broker_that_lost_its_data_directory_rejoins_with_an_empty_one() {
     let led = leaders(&mut cluster.client(1), "t").await[0] as usize;
     ProduceStream::open(&mut cluster.client(led)).await.produce("t", 0, batch(0, &["before"])).await;
     let refused = remove(&mut cluster.client(1), 3, true).await.unwrap_err();
-    assert!(refused.contains("it answers"), "{refused}");
+    assert!(refused.contains("the broker is up"), "{refused}");
     cluster.stop_node(3).await;
     let lost = directory.path().join("lost");
     std::fs::rename(&cluster.directories[2], &lost).unwrap();
@@ -72,7 +72,7 @@ async fn broker_that_lost_its_data_directory_rejoins_with_an_empty_one() {
     // Retry until the broker is known to be down.
     let removed = async {
         while let Err(why) = remove(&mut cluster.client(2), 3, true).await {
-            assert!(why.contains("it answers"), "{why}");
+            assert!(why.contains("the broker is up"), "{why}");
         }
     };
     tokio::time::timeout(TEST_TIMEOUT, removed).await.unwrap();

@@ -130,11 +130,11 @@ impl ConfigKey {
                 Err(_) => (false, "not a number"),
             },
             ValidValues::Words(words) if self.kind == ConfigKind::Boolean => {
-                (words.iter().any(|word| word.eq_ignore_ascii_case(text)), "unknown here")
+                (words.iter().any(|word| word.eq_ignore_ascii_case(text)), "unknown value")
             }
-            ValidValues::Words(words) => (words.contains(&text), "unknown here"),
+            ValidValues::Words(words) => (words.contains(&text), "unknown value"),
             ValidValues::AnyOf(words) => {
-                (list(text).next().is_some() && list(text).all(|word| words.contains(&word)), "unknown here")
+                (list(text).next().is_some() && list(text).all(|word| words.contains(&word)), "unknown value")
             }
             ValidValues::Free(_) => return Ok(()),
             ValidValues::Only { value, why } => match self.kind {
@@ -272,7 +272,7 @@ pub fn check_config_combination(
     }
     let lag = |key: &ConfigKey| key.integer(configs).unwrap_or_default();
     if lag(&MIN_COMPACTION_LAG_MS) > lag(&MAX_COMPACTION_LAG_MS) {
-        return refuse(&MIN_COMPACTION_LAG_MS, format!("over {}", MAX_COMPACTION_LAG_MS.name));
+        return refuse(&MIN_COMPACTION_LAG_MS, format!("it must not exceed {}", MAX_COMPACTION_LAG_MS.name));
     }
     Ok(())
 }

@@ -173,10 +173,10 @@ impl QuotaEntity {
                         .or(Err("the name of an ip entity must be a single IP address, such as 10.0.0.7"))?;
                     (&mut entity.ip, Some(alloc::format!("{}", ip.to_canonical()).into()))
                 }
-                _ => return Err("the entity types of quotas are user, client-id and ip"),
+                _ => return Err("a quota's entity type must be user, client-id or ip"),
             };
             if part.replace(name.map_or(EntityName::Default, EntityName::Named)).is_some() {
-                return Err("an entity type appears twice: name each once");
+                return Err("a quota names the same entity type (user, client-id or ip) twice");
             }
         }
         Ok(entity)

@@ -114,7 +114,7 @@ impl Resolver {
         std::thread::Builder::new()
             .name("dns".into())
             .spawn(move || drop(sender.send_replace(Some(resolver.run(&owned)))))
-            .map_err(|error| format!("cannot start a thread: {error}"))?;
+            .map_err(|error| format!("cannot start a thread for the DNS look-up: {error}"))?;
         hosts.entry(name.to_owned()).or_default().pending = Some(receiver.clone());
         Ok(receiver)
     }

@@ -44,7 +44,10 @@ pub enum TokenError {
          setting"
     )]
     Audience,
-    #[error("the token lacks a required claim: its user, issuer or expiry")]
+    #[error(
+        "the token lacks a required claim: it needs iss, exp, and a valid user name in the broker's \
+         oauth-user-claim"
+    )]
     Incomplete,
     #[error(
         "the token has no audience claim: set the broker's oauth-audience-claim to the claim that the issuer uses"

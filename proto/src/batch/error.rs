@@ -224,7 +224,8 @@ impl fmt::Display for BatchError {
             Self::Attributes { found } => {
                 write!(
                     formatter,
-                    "the batch has the attributes {found:#06x}, but a client may set only the compression codec"
+                    "the batch has the attributes {found:#06x}, but a client may set only the compression \
+                     codec and the transactional flag"
                 )
             }
             Self::Record { at, reason } => {
@@ -252,13 +253,14 @@ impl fmt::Display for RecordError {
                 write!(formatter, "the record has {bytes} unexpected bytes after its last field")
             }
             Self::OffsetDelta { found } => {
-                write!(formatter, "offset delta {found} does not match its position in the batch")
+                write!(formatter, "offset delta {found} does not match the record's position in the batch")
             }
             Self::Timestamp => write!(formatter, "the record's timestamp does not fit in 64 bits"),
             Self::TimestampRefused { found, first, last } => write!(
                 formatter,
-                "its timestamp {} is too far from the broker's time. The topic currently accepts {} to {} (see \
-                 message.timestamp.before.max.ms and message.timestamp.after.max.ms)",
+                "the record's timestamp {} is too far from the broker's time. The topic currently accepts \
+                 timestamps from {} to {} (see message.timestamp.before.max.ms and \
+                 message.timestamp.after.max.ms)",
                 found.get(),
                 first.get(),
                 last.get()

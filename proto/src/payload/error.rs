@@ -61,7 +61,7 @@ impl fmt::Display for PayloadError {
                 )
             }
             Self::Command { found } => {
-                write!(formatter, "command {found} is unknown to this version: run a newer Raftline")
+                write!(formatter, "log command type {found} is unknown to this version: run a newer Raftline")
             }
             Self::TrimReason { found } => {
                 write!(

@@ -11,12 +11,7 @@ pub(super) fn put_schema(writer: &mut Writer, schema: &Schema) -> Result<(), Pay
     put_text(writer, "language of a schema", &schema.language, TEXT_BYTES_MAX)?;
     writer.bytes(&schema.digest);
     put_long_text(writer, "bytes of a schema", &schema.text, SCHEMA_BYTES_MAX)?;
-    put_long_text(
-        writer,
-        "bytes of a schema's metadata and rules",
-        &schema.details,
-        SCHEMA_DETAILS_BYTES_MAX,
-    )?;
+    put_long_text(writer, "bytes of schema metadata and rules", &schema.details, SCHEMA_DETAILS_BYTES_MAX)?;
     at_most("references of a schema", schema.references.len(), SCHEMA_REFERENCES_MAX)?;
     put_count(writer, schema.references.len());
     for reference in &schema.references {
@@ -31,7 +26,7 @@ pub(super) fn get_schema(reader: &mut Reader<'_>) -> Result<Schema, PayloadError
     let language = reader.text(TEXT_BYTES_MAX)?;
     let digest = reader.array()?;
     let text = get_long_text(reader, "bytes of a schema", SCHEMA_BYTES_MAX)?;
-    let details = get_long_text(reader, "bytes of a schema's metadata and rules", SCHEMA_DETAILS_BYTES_MAX)?;
+    let details = get_long_text(reader, "bytes of schema metadata and rules", SCHEMA_DETAILS_BYTES_MAX)?;
     let count = reader.count(SCHEMA_REFERENCES_MAX, REFERENCE_BYTES_MIN)?;
     let mut references = Vec::with_capacity(count);
     for _ in 0..count {

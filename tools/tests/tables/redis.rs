@@ -122,7 +122,11 @@ fn the_table_commands_work_for_both_kinds_of_redis_table() {
             .refused(&words("topic alter sharded --config raftline.table.regions=0"), b"")
             .contains("controller maintains")
     );
-    assert!(broker.refused(&words("table split sharded --at 5461"), b"").contains("not inside a region"));
+    assert!(
+        broker
+            .refused(&words("table split sharded --at 5461"), b"")
+            .contains("already starts at hash slot 5461")
+    );
     for table in ["single", "sharded", "etcd-kind"] {
         let report = broker.json(
             &words(&format!("bench table --table {table} --keys 50 --clients 2 --pipeline 5 --duration 0.2")),

@@ -43,19 +43,21 @@ pub(super) fn check_group(group: &str) -> Result<(), GroupError> {
     Ok(())
 }
 
-/// Checks the length of a name, which may be empty.
-pub(super) fn check_name(name: &str) -> Result<(), GroupError> {
+/// Checks the length of a name, which may be empty. `what` names the field in the error.
+pub(super) fn check_name(what: &str, name: &str) -> Result<(), GroupError> {
     if name.len() > NAME_BYTES_MAX {
-        return Err(GroupError::InvalidRequest("a name is longer than 1024 bytes".into()));
+        return Err(GroupError::InvalidRequest(format!("the {what} is longer than 1024 bytes").into()));
     }
     Ok(())
 }
 
 /// Checks that a name, if present, is neither empty nor too long.
-pub(super) fn check_optional_name(name: Option<&String>) -> Result<(), GroupError> {
+pub(super) fn check_optional_name(what: &str, name: Option<&String>) -> Result<(), GroupError> {
     match name {
-        Some(name) if name.is_empty() => Err(GroupError::InvalidRequest("a name is empty".into())),
-        Some(name) => check_name(name),
+        Some(name) if name.is_empty() => {
+            Err(GroupError::InvalidRequest(format!("the {what} is empty").into()))
+        }
+        Some(name) => check_name(what, name),
         None => Ok(()),
     }
 }

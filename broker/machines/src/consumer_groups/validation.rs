@@ -44,10 +44,10 @@ pub(super) fn check(request: &GroupRequest, config: &GroupsConfig) -> Result<(),
 fn check_join(join: &JoinGroup, config: &GroupsConfig) -> Result<(), GroupError> {
     check_group(&join.group)?;
     check_member_id(&join.member_id)?;
-    check_optional_name(join.instance_id.as_ref())?;
-    for name in [&join.client_id, &join.client_host, &join.protocol_type] {
-        check_name(name)?;
-    }
+    check_optional_name("group instance id", join.instance_id.as_ref())?;
+    check_name("client id", &join.client_id)?;
+    check_name("client host", &join.client_host)?;
+    check_name("protocol type", &join.protocol_type)?;
     let session = u64::try_from(join.session_timeout_ms).map(Duration::from_millis);
     let bounds = config.session_timeout_min..=config.session_timeout_max;
     if !session.is_ok_and(|session| bounds.contains(&session)) {
@@ -58,7 +58,7 @@ fn check_join(join: &JoinGroup, config: &GroupsConfig) -> Result<(), GroupError>
     }
     let mut bytes = 0;
     for protocol in &join.protocols {
-        check_name(&protocol.name)?;
+        check_name("protocol name", &protocol.name)?;
         bytes += protocol.name.len() + protocol.metadata.len();
     }
     if bytes > MEMBER_BYTES_MAX {
@@ -93,7 +93,7 @@ fn check_leave(leave: &LeaveGroup) -> Result<(), GroupError> {
 
 fn check_commit(commit: &OffsetCommit) -> Result<(), GroupError> {
     // Kafka allows an empty group id for commits, for backward compatibility.
-    check_name(&commit.group).map_err(|_| GroupError::InvalidGroupId)?;
+    check_name("group id", &commit.group).map_err(|_| GroupError::InvalidGroupId)?;
     check_partitions(commit.offsets.iter().map(|offset| &offset.topic_partition))
 }
 
@@ -101,12 +101,10 @@ fn check_consumer(beat: &ConsumerHeartbeat) -> Result<(), GroupError> {
     check_group(&beat.group)
         .map_err(|_| GroupError::InvalidRequest("the group id is empty or too long".into()))?;
     check_member_id(&beat.member_id)?;
-    for name in [&beat.instance_id, &beat.rack_id] {
-        check_optional_name(name.as_ref())?;
-    }
-    for name in [&beat.client_id, &beat.client_host] {
-        check_name(name)?;
-    }
+    check_optional_name("group instance id", beat.instance_id.as_ref())?;
+    check_optional_name("rack id", beat.rack_id.as_ref())?;
+    check_name("client id", &beat.client_id)?;
+    check_name("client host", &beat.client_host)?;
     check_subscription(beat)?;
     if beat.server_assignor.as_ref().is_some_and(|name| Assignor::find(name).is_none()) {
         return Err(GroupError::UnsupportedAssignor);

@@ -125,7 +125,10 @@ impl RegionRecord {
 
     pub(super) fn decode(record: &Record<'_>) -> Result<Self, String> {
         decode(record).map(Self).ok_or_else(|| {
-            format!("the record at offset {} has a format that this version does not know", record.offset)
+            format!(
+                "the record at offset {} has a format that this version of Raftline cannot read",
+                record.offset
+            )
         })
     }
 }

@@ -130,10 +130,12 @@ impl Region {
         summary.slots = Some(slots).filter(|_| is_verified == Some(true));
         if summary.cursor.is_none() && summary.slots.is_none() {
             let cause = match is_verified {
-                Some(_) => "the copy differs from the source",
-                None => "the source no longer has its recent changes",
+                Some(_) => "the copied data differed from the source region",
+                None => "the source region no longer has the changes that were made during the copy",
             };
-            self.db.notice = Some(alloc::format!("the split starts its copy again, because {cause}"));
+            self.db.notice = Some(alloc::format!(
+                "the split of a Redis table region is copying its keys again from the start, because {cause}"
+            ));
         }
         Some(())
     }

@@ -225,8 +225,7 @@ impl<M: Machine> Runtime<M> {
             None => (took * 2).clamp(RETRY_PAUSE_MAX, RETRY_PAUSE_MAX * 5),
         };
         actions.push(Action::Report(RuntimeEvent::Reloads(
-            "log compaction removed records that it had not read \
-                yet",
+            "log compaction removed records before they were loaded",
         )));
         self.clear(now, actions);
         self.feed.step = FeedStep::Paused(now.monotonic + pause);

@@ -222,7 +222,10 @@ impl Machine for ShareCoordinator {
         }
         let answer = self.context(now, &group, outputs).map(|mut context| match operation {
             Some(operation) => context.perform(operation, may_create),
-            None => Err(Failure::new(Code::UnsupportedVersion, "the coordinator does not know this request")),
+            None => Err(Failure::new(
+                Code::UnsupportedVersion,
+                "the share coordinator's version of Raftline does not support this request",
+            )),
         });
         match (answer, &mut self.leader) {
             (Some(answer), Some(leader)) if !leader.undo.is_empty() => {

@@ -93,7 +93,7 @@ impl Context<'_> {
             return Ok(Membership { member_epoch, ..Membership::default() });
         }
         if member_epoch > epoch {
-            let why = "the member's epoch is above the group's: join the share group again";
+            let why = "the member's epoch is higher than the group's epoch: join the share group again";
             return Err(Failure::new(Code::FencedMemberEpoch, why));
         }
         if before.is_none() && self.store.members(self.group).count() >= MEMBERS_MAX {

@@ -52,10 +52,19 @@ impl Context<'_> {
                 self.write(pages.chain([(Item::Head(topic, index), Some(Value::Head(head)))]));
                 Ok(())
             }
-            Some(_) | None => Err(Failure::new(
-                Code::FencedStateEpoch,
-                "the partition has a new leader, or the share group was reset or deleted",
-            )),
+            Some(_) | None => {
+                let why = match self.store.head(self.group, topic, index).map(|stored| stored.owner) {
+                    None => "the share group's offsets for this partition were deleted",
+                    Some(0) => "the share group's offsets for this partition were reset",
+                    Some(owner) if owner == head.owner => {
+                        "the share coordinator missed an update of the group's progress in this partition"
+                    }
+                    Some(_) => {
+                        "delivery from this partition was restarted, usually because its leader changed"
+                    }
+                };
+                Err(Failure::new(Code::FencedStateEpoch, why))
+            }
         }
     }
 

@@ -102,7 +102,10 @@ impl TableRecord {
 
     pub(super) fn decode(record: &Record<'_>) -> Result<Self, String> {
         decode(record).map(Self).ok_or_else(|| {
-            format!("the record at offset {} has a format that this version does not know", record.offset)
+            format!(
+                "the record at offset {} has a format that this version of Raftline cannot read",
+                record.offset
+            )
         })
     }
 }

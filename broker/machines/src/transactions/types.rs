@@ -132,8 +132,8 @@ errors! {
         try again";
     NotCoordinator = 16, "this broker does not coordinate the transactional id; find the coordinator and try again";
     InvalidId = 42, "a transactional id must have 1 to 1024 bytes";
-    OverLimit = 44, "a transaction may have at most 10,000 partitions, and a coordinator at most 100,000 \
-        transactional ids; use fewer";
+    OverLimit = 44, "a limit was reached: at most 10,000 partitions per transaction, and 100,000 \
+        transactional ids per coordinator";
     InvalidState = 48, "the request does not match the state of the transaction, which has not begun or has \
         already ended";
     WrongProducerId = 49, "the producer id does not belong to the transactional id, which may have expired; create \

@@ -146,7 +146,7 @@ async fn unsupported_configs_are_rejected_with_the_reason() {
         (
             "cleanup.policy",
             "shrink",
-            "Invalid value shrink for configuration cleanup.policy: unknown here; it must be one or more of compact, \
+            "Invalid value shrink for configuration cleanup.policy: unknown value; it must be one or more of compact, \
              delete",
         ),
         (

@@ -33,18 +33,18 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), &
         MetadataRecord::Broker(broker) => {
             let known = image.brokers.get(&broker.node);
             if known.is_some_and(|known| known.incarnation != broker.incarnation) {
-                return Err("the broker is already registered with a different data directory");
+                return Err("the change registers a broker that already has a different data directory");
             }
             if image.removed.contains(&(broker.node, broker.incarnation)) {
                 return Err(
-                    "the broker tried to register with a data directory that was removed from the cluster",
+                    "the change registers a broker with a data directory that was removed from the cluster",
                 );
             }
             Arc::make_mut(&mut image.brokers).insert(broker.node, broker.clone());
         }
         MetadataRecord::BrokerRemoved { node, incarnation } => {
             if !Arc::make_mut(&mut image.removed).insert((*node, *incarnation)) {
-                return Err("the broker and its data directory were already removed from the cluster");
+                return Err("the change removes a broker that was already removed from the cluster");
             }
             if image.brokers.get(node).is_some_and(|known| known.incarnation == *incarnation) {
                 Arc::make_mut(&mut image.brokers).remove(node);
@@ -90,15 +90,18 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), &
             image.topics.insert(Arc::new(configured));
         }
         MetadataRecord::PartitionsAdded { id, partitions } => {
-            let topic = image.topics.get(*id).ok_or("it adds partitions to a topic that does not exist")?;
+            let topic =
+                image.topics.get(*id).ok_or("the change adds partitions to a topic that does not exist")?;
             let mut grown = TopicImage::clone(topic);
             take_groups(image, partitions)?;
             grown.partitions.extend(partitions.iter().cloned());
             image.topics.insert(Arc::new(grown));
         }
         MetadataRecord::PartitionPlaced { id, index, partition } => {
-            let topic =
-                image.topics.get(*id).ok_or("it reassigns a partition of a topic that does not exist")?;
+            let topic = image
+                .topics
+                .get(*id)
+                .ok_or("the change reassigns a partition of a topic that does not exist")?;
             let mut placed = TopicImage::clone(topic);
             place_partition(&mut placed, *index, partition)?;
             image.topics.insert(Arc::new(placed));
@@ -108,7 +111,7 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), &
                 image
                     .topics
                     .get(*id)
-                    .ok_or("it pins the preferred leaders of a topic that does not exist")?,
+                    .ok_or("the change pins the preferred leaders of a topic that does not exist")?,
             );
             match is_pinned {
                 true => topic.pinned.extend(partitions),
@@ -126,7 +129,7 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), &
             image.feature_level = *level;
         }
         MetadataRecord::Groups { .. } => {
-            return Err("the record is valid only inside a metadata snapshot");
+            return Err("this type of change is valid only inside a metadata snapshot");
         }
         MetadataRecord::ProducerIds { next } => {
             if *next < image.next_producer {
@@ -144,7 +147,7 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), &
         }
         MetadataRecord::SubjectConfigured { subject, configs } => image.schemas.configure(subject, configs),
         MetadataRecord::SchemaIds { .. } => {
-            return Err("the record is valid only inside a metadata snapshot");
+            return Err("this type of change is valid only inside a metadata snapshot");
         }
     }
     Ok(())
@@ -170,8 +173,14 @@ pub(super) fn place_partition(
     let known = known.filter(|known| known.group == partition.group);
     let known = known.ok_or("the partition to reassign does not exist")?;
     let wanted: Vec<NodeId> = partition.wanted().collect();
-    if wanted.is_empty() || wanted.len() > VOTERS_MAX || has_repeats(&partition.replicas) {
-        return Err("the partition's replica list is empty, is too long, or names a broker twice");
+    if wanted.is_empty() {
+        return Err("the change would leave a partition with no replicas");
+    }
+    if wanted.len() > VOTERS_MAX {
+        return Err("the change would give a partition more replicas than Raftline supports");
+    }
+    if has_repeats(&partition.replicas) {
+        return Err("the change would put two replicas of a partition on one broker");
     }
     *known = partition.clone();
     Ok(())

@@ -104,9 +104,9 @@ pub(super) fn remove(
     let held = image.topics.replicas_on(node);
     if is_lost && alive.contains(&node) {
         return refuse(format!(
-            "it answers, or did a moment ago, and only a broker that is down can be replaced. To retire a \
-             running broker, run `raftline cluster remove {node}`. To discard its data instead, stop the \
-             broker and try again"
+            "the broker is up, or was a moment ago, and only a broker that is down can be replaced. To \
+             retire a running broker, run `raftline cluster remove {node}`. To discard its data instead, \
+             stop the broker and try again"
         ));
     }
     if !is_lost && held > 0 {
@@ -125,8 +125,8 @@ pub(super) fn remove(
     if is_lost {
         if is_voter && voting.len() == 2 {
             return refuse(
-                "it is one of only two brokers that vote on metadata changes, so the other one alone is no \
-                 majority. Restore this broker's data directory instead"
+                "only two brokers vote on metadata changes, and the other broker alone is not a majority. \
+                 Restore this broker's data directory instead"
                     .to_string(),
             );
         }

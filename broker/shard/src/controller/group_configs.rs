@@ -97,10 +97,11 @@ impl ShareSettings {
 pub fn check_dead_letter_topic(topic: &TopicImage) -> Result<(), String> {
     let (name, key) = (&topic.name, DEAD_LETTERS_ENABLE.name);
     if !topic.configs.get(key).is_some_and(|value| value.trim().eq_ignore_ascii_case("true")) {
-        Err(format!("the topic {name} does not accept dead letters: set its config {key} to true"))
+        Err(format!("the topic {name} does not accept dead-letter records: set its config {key} to true"))
     } else if Cleanup::of(&topic.configs).compacts() {
         Err(format!(
-            "the topic {name} is compacted, which would lose dead letters: set its cleanup.policy to delete"
+            "the topic {name} is compacted, which would lose dead-letter records: set its cleanup.policy to \
+             delete"
         ))
     } else {
         Ok(())
@@ -158,7 +159,7 @@ fn check(image: &MetadataImage, group: &str, key: &ConfigKey, value: &str) -> Re
         return Err(upgrade_hint(SHARES_LEVEL, image.feature_level));
     }
     if group.is_empty() {
-        return Err("it needs the id of a group".into());
+        return Err("the group id is empty".into());
     }
     key.check(value)?;
     if *key == OFFSET_RESET && start_position(value).is_none() {
@@ -233,14 +234,15 @@ pub const DEAD_LETTER_TOPIC: ConfigKey = key(
     "errors.deadletterqueue.topic.name",
     text("a topic name that starts with dlq., or empty"),
     "",
-    "The topic that receives a dead letter for each record that the group gives up. Without one, such records are \
-     skipped.",
+    "The topic that receives a dead-letter record for each record that the group gives up on. Without this \
+     topic, such records are skipped.",
 );
 const COPY_RECORD: ConfigKey = key(
     "errors.deadletterqueue.copy.record.enable",
     SWITCH,
     "false",
-    "Whether a dead letter has the record's key, value and headers. It always has the record's position.",
+    "Whether a dead-letter record includes the original record's key, value and headers. The original \
+     topic, partition and offset are always included.",
 );
 const DUE_HEADER: ConfigKey = key(
     "raftline.due.header",
@@ -252,7 +254,7 @@ const AGE_MAX: ConfigKey = key(
     "raftline.record.age.max.ms",
     int(-1, i64::MAX),
     "-1",
-    "The age, by its timestamp, above which a record is dead-lettered instead of delivered.",
+    "A record whose timestamp is older than this is dead-lettered instead of delivered.",
 );
 const BACKOFF_MAX: ConfigKey = key(
     "raftline.retry.backoff.max.ms",
@@ -294,8 +296,8 @@ const RECORD_LOCKS: ConfigKey = key(
     "share.partition.max.record.locks",
     int(1, UNFINISHED_RECORDS_MAX),
     "2000",
-    "The most unfinished records in one partition: in flight, delayed, or awaiting a retry or a dead letter. At this \
-     limit, the group reads no further.",
+    "The maximum number of unfinished records per partition: in flight, delayed, or waiting to be retried \
+     or dead-lettered. At this limit, the group reads no further.",
 );
 const LOCK_DURATION: ConfigKey = key(
     "share.record.lock.duration.ms",

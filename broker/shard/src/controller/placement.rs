@@ -92,8 +92,12 @@ pub fn check_assignment(assignment: &[Vec<NodeId>], is_there: impl Fn(NodeId) ->
     let replication = assignment.first().map_or(0, Vec::len);
     for replicas in assignment {
         let distinct: BTreeSet<NodeId> = replicas.iter().copied().collect();
-        if replicas.is_empty() || replicas.len() > VOTERS_MAX {
-            return Err("a partition has no replicas, or too many".to_owned());
+        if replicas.is_empty() {
+            return Err("a partition has no replicas".to_owned());
+        }
+        if replicas.len() > VOTERS_MAX {
+            let count = replicas.len();
+            return Err(format!("a partition has {count} replicas, but the limit is {VOTERS_MAX}"));
         }
         if distinct.len() < replicas.len() {
             return Err("a partition has two replicas on one broker".to_owned());

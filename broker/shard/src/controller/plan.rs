@@ -17,6 +17,7 @@ use crate::topic_configs::{check_config, check_config_combination, check_config_
 use crate::types::{ControllerCommand, ControllerError, ControllerReply, Pinning};
 use alloc::borrow::ToOwned;
 use alloc::collections::BTreeMap;
+use alloc::format;
 use alloc::string::String;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -206,7 +207,7 @@ fn add_partitions(situation: Situation<'_>, name: &str, total: u32, assignment: 
     let partitions = match assigned.first() {
         None => place(image, |node| situation.fitness(node), total - now, replication),
         Some(first) if first.replicas.len() != replication => {
-            let why = "the new partitions must have as many replicas as the others".to_owned();
+            let why = format!("each new partition must have the topic's replication factor, {replication}");
             return Err(ControllerError::InvalidAssignment { why });
         }
         Some(_) if u32::try_from(assigned.len()) != Ok(total - now) => {

@@ -208,8 +208,8 @@ pub(super) fn why_needed(image: &MetadataImage, node: NodeId, removal: Removal) 
     });
     if !stuck.is_empty() {
         return Some(format!(
-            "the broker is needed for the majority of {stuck}, because too few other replicas remain. Start \
-             the broker with its data directory. If that directory is lost, see `raftline partition recover`"
+            "without this broker, too few replicas of {stuck} would remain to form a majority. Start the \
+             broker with its data directory. If that directory is lost, see `raftline partition recover`"
         ));
     }
     let alone = partition_names(image, |partition| partition.replicas == [node]);

@@ -109,9 +109,9 @@ pub(super) fn check_lost(
     for broker in situation.image.brokers.values() {
         let answers = situation.alive.contains(&broker.node);
         if answers == lost.contains(&(broker.node, broker.incarnation)) {
-            let does = if answers { "answers" } else { "does not answer" };
+            let state = if answers { "reachable" } else { "unreachable" };
             return Err(refused(format!(
-                "the cluster has changed since the recovery was planned. Broker {} {does} now. Run the \
+                "the cluster has changed since the recovery was planned. Broker {} is now {state}. Run the \
                  recovery again to make a new plan",
                 broker.node
             )));

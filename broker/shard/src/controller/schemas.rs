@@ -100,7 +100,7 @@ fn register(
         return Err(ControllerError::SchemaIdTaken { id });
     }
     if !context.is_empty() && !schemas.has_context(context) {
-        at_most("schema contexts", schemas.named_context_count() + 1, SCHEMA_CONTEXTS_MAX)?;
+        at_most("number of schema contexts", schemas.named_context_count() + 1, SCHEMA_CONTEXTS_MAX)?;
     }
     let mut added_bytes = VERSION_BYTES;
     if schemas.subject(subject).is_none() {

@@ -30,15 +30,18 @@ pub(super) fn plan(
         (SplitPhase::Commit, Some(running)) if running == slot => map.commit_split(slot),
         (SplitPhase::Commit, _) => return Ok((records, ControllerReply::Done)),
         (SplitPhase::Begin, Some(running)) if running == slot => return Ok((records, ControllerReply::Done)),
-        (SplitPhase::Begin, _) if slot >= SLOTS || slot == owner.slots.start => {
+        (SplitPhase::Begin, _) if slot >= SLOTS => {
+            return refuse(format!("hash slot {slot} does not exist. Choose a hash slot below {SLOTS}"));
+        }
+        (SplitPhase::Begin, _) if slot == owner.slots.start => {
             return refuse(format!(
-                "slot {slot} is not inside a region. Choose a slot below {SLOTS} at which no region of {name} starts"
+                "a region of {name} already starts at hash slot {slot}. Choose another hash slot"
             ));
         }
         (SplitPhase::Begin, Some(running)) => {
             let region = owner.partition;
             return refuse(format!(
-                "region {region} is already splitting at slot {running}. Wait until that split ends"
+                "region {region} is already splitting at hash slot {running}. Wait until that split ends"
             ));
         }
         (SplitPhase::Begin, None) => {

@@ -182,7 +182,7 @@ pub const DEAD_LETTERS_ENABLE: ConfigKey = key(
     Boolean,
     Value("false"),
     Words(&["true", "false"]),
-    "Whether share groups may write dead letters to this topic.",
+    "Whether share groups may write dead-letter records to this topic.",
 );
 
 pub(super) const RAFTLINE_TABLE: ConfigKey = key(
@@ -191,7 +191,8 @@ pub(super) const RAFTLINE_TABLE: ConfigKey = key(
     Value("none"),
     Words(&["none", "etcd", "redis", "redis-sharded"]),
     "Makes a new topic a key-value table. etcd: a table for etcd's API. redis: a table for Redis' protocol. \
-     redis-sharded: a Redis table whose partitions are regions that can split. It cannot be changed later.",
+     redis-sharded: a Redis table whose partitions (regions) each hold a range of hash slots and can split. \
+     This config cannot be changed later.",
 );
 
 pub(super) const RAFTLINE_TABLE_QUOTA_BYTES: ConfigKey = key(
@@ -199,8 +200,9 @@ pub(super) const RAFTLINE_TABLE_QUOTA_BYTES: ConfigKey = key(
     Long,
     Value("1073741824"),
     Integer { min: 1, max: i64::MAX },
-    "The size limit of a table's keys and values, with 100 bytes added for each key and lease. Above it, writes \
-     that grow the table are rejected. In a sharded table it applies to each region. Other topics ignore it.",
+    "The size limit of a table's keys and values, with 100 bytes added for each key and lease. Above it, \
+     writes that grow the table are rejected. In a sharded Redis table, the limit applies to each region \
+     (partition). Topics that are not tables ignore it.",
 );
 
 pub(super) const RAFTLINE_TABLE_REGION_BYTES: ConfigKey = key(
@@ -208,8 +210,8 @@ pub(super) const RAFTLINE_TABLE_REGION_BYTES: ConfigKey = key(
     Long,
     Value("268435456"),
     Integer { min: 1 << 16, max: i64::MAX },
-    "The size above which a region of a sharded table splits by itself. Keep it well below \
-     raftline.table.quota.bytes. Other topics ignore it.",
+    "The size above which a region (partition) of a sharded Redis table splits automatically. Keep it well \
+     below raftline.table.quota.bytes. Other topics ignore it.",
 );
 
 pub(super) const RAFTLINE_TABLE_REGIONS: ConfigKey = key(
@@ -217,8 +219,8 @@ pub(super) const RAFTLINE_TABLE_REGIONS: ConfigKey = key(
     Text,
     Value(""),
     Free("the list that the controller maintains"),
-    "The first hash slot of each partition of a sharded table. A plus sign marks a region that a split is still \
-     filling. It is read-only.",
+    "The first hash slot of each region (partition) of a sharded Redis table. A plus sign marks a region \
+     that a split is still filling. This config is read-only.",
 );
 
 /// The config that controls whether compressed batches are validated. It may be set at any feature level. That is safe

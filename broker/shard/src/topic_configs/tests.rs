@@ -69,16 +69,20 @@ fn invalid_values_are_rejected_with_the_reason() {
         ("min.cleanable.dirty.ratio", "1.5", "out of range; it must be from 0 to 1"),
         ("min.cleanable.dirty.ratio", "NaN", "out of range; it must be from 0 to 1"),
         ("min.cleanable.dirty.ratio", "", "not a number; it must be from 0 to 1"),
-        ("cleanup.policy", "compacted", "unknown here; it must be one or more of compact, delete"),
-        ("cleanup.policy", " , ", "unknown here; it must be one or more of compact, delete"),
-        ("message.timestamp.type", "createtime", "unknown here; it must be one of CreateTime, LogAppendTime"),
-        ("raftline.durability", "all", "unknown here; it must be one of quorum, memory, leader, none"),
+        ("cleanup.policy", "compacted", "unknown value; it must be one or more of compact, delete"),
+        ("cleanup.policy", " , ", "unknown value; it must be one or more of compact, delete"),
+        (
+            "message.timestamp.type",
+            "createtime",
+            "unknown value; it must be one of CreateTime, LogAppendTime",
+        ),
+        ("raftline.durability", "all", "unknown value; it must be one of quorum, memory, leader, none"),
         (
             "compression.type",
             "lzma",
-            "unknown here; it must be one of producer, uncompressed, gzip, snappy, lz4, zstd",
+            "unknown value; it must be one of producer, uncompressed, gzip, snappy, lz4, zstd",
         ),
-        ("preallocate", "yes", "unknown here; it must be one of false, true"),
+        ("preallocate", "yes", "unknown value; it must be one of false, true"),
         (
             "unclean.leader.election.enable",
             "true",
@@ -161,7 +165,7 @@ fn min_insync_replicas_cannot_exceed_a_majority() {
 fn min_compaction_lag_cannot_exceed_the_max() {
     assert_eq!(
         refused_together(&[("min.compaction.lag.ms", "6"), ("max.compaction.lag.ms", "5")], 1),
-        "min.compaction.lag.ms: over max.compaction.lag.ms"
+        "min.compaction.lag.ms: it must not exceed max.compaction.lag.ms"
     );
 }
 

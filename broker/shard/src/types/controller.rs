@@ -452,7 +452,7 @@ impl fmt::Display for ControllerError {
             Self::InvalidAssignment { why } => {
                 write!(formatter, "invalid replica assignment: {why}")
             }
-            Self::InvalidSplit { why } => write!(formatter, "cannot split the region: {why}"),
+            Self::InvalidSplit { why } => write!(formatter, "cannot split the Redis table region: {why}"),
             Self::InvalidFeatureLevel { why } => formatter.write_str(why),
             Self::InvalidReplication { asked, brokers } => write!(
                 formatter,
@@ -494,7 +494,7 @@ impl fmt::Display for ControllerError {
                  {incarnation}): start it with an empty data directory to join again"
             ),
             Self::UnknownBroker { node } => {
-                write!(formatter, "there is no broker {node}: `raftline cluster nodes` lists them")
+                write!(formatter, "there is no broker {node}: `raftline cluster nodes` lists the brokers")
             }
             Self::InvalidRemoval { node, why } => {
                 write!(formatter, "broker {node} cannot be removed or replaced: {why}")

@@ -151,7 +151,7 @@ impl ShardAlarm {
 
     /// The only reason for skipping a metadata record that is not a bug. It includes its own advice.
     pub(crate) const NEWER_FEATURE_LEVEL: &str =
-        "the cluster's feature level is higher than this version supports: run a newer Raftline";
+        "the cluster's feature level is higher than this broker's version supports: run a newer Raftline";
 
     /// Returns a short, fixed label for this alarm's variant.
     #[must_use]
@@ -183,8 +183,8 @@ impl fmt::Display for ShardAlarm {
             ),
             Self::RecordIgnored { entry, reason } => write!(
                 formatter,
-                "all brokers skipped the metadata change in log entry {} of term {}, because {reason}. This is a \
-                 bug in Raftline: keep the log files for a bug report",
+                "all brokers skipped an invalid metadata change (log entry {} of term {}), because \
+                 {reason}. This is a bug in Raftline: keep the log files for a bug report",
                 entry.index, entry.term
             ),
             Self::Unexpected(what) => {

@@ -58,7 +58,7 @@ fn a_broker_whose_disk_is_lost_rejoins_with_an_empty_one() {
     let (mut world, group) = World::with_topic();
     world.produce(group, "before").expect("written");
     let refused = world.remove(N3, Removal::Lost).expect_err("it is there");
-    assert!(refused.to_string().contains("it answers"), "{refused}");
+    assert!(refused.to_string().contains("the broker is up"), "{refused}");
     let lost = world.replicas("orders").expect("settled");
     world.end(N3, End::Killed);
     world.until("the broker is seen as down", |world| world.remove(N3, Removal::Lost).ok());
