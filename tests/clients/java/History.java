@@ -37,7 +37,7 @@ public class History {
 
     private final String id;
     private final Random random;
-    private final KafkaConsumer<String, String> group;
+    private KafkaConsumer<String, String> group;
     private KafkaProducer<String, String> producer;
     private int number;
 
@@ -95,7 +95,10 @@ public class History {
                 try {
                     printOffset(Duration.ofSeconds(1));
                 } catch (TimeoutException unavailable) {
-                    // The offset is read again after a later transaction, and at the end.
+                    // The offset is read again after a later transaction, and at the end. That needs a new consumer:
+                    // this one keeps the unanswered request, and would return its outdated response to the next call.
+                    group.close(Duration.ZERO);
+                    group = Reader.consumer(brokers, Map.of("group.id", id));
                 }
             }
             pause(40);
