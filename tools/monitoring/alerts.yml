@@ -77,22 +77,22 @@ groups:
         for: 10m
         labels: { severity: warning, job: "raftline" }
         annotations:
-          summary: "{{ $labels.instance }} has reached its connection limit and rejects {{ $labels.door }} connections."
-          description: "Find the client that leaves connections open, and limit it with `--max-connections-per-address`. If the broker's file descriptor limit (`ulimit -n`) is below 16384, raise that limit."
+          summary: "{{ $labels.instance }} has reached the connection limit of its {{ $labels.door }} API."
+          description: "Find the client that leaves connections open, and limit it with `--max-connections-per-address`. If the broker's file descriptor limit (`ulimit -n`) is below 16384, raise it, which also raises the default connection limits."
       - alert: RaftlineCertificateExpiring
         expr: "raftline_certificate_expiry_timestamp_seconds{job=\"raftline\"} - time() < 14 * 86400"
         for: 10m
         labels: { severity: warning, job: "raftline" }
         annotations:
           summary: "The {{ $labels.file }} certificate of {{ $labels.instance }} expires within 14 days."
-          description: "Replace the certificate file. The broker reloads it within 2 s, without a restart. `raftline cluster health` warns if the new certificate cannot be used."
+          description: "The alert names the certificate file by its role: server, peer, ca or client-ca. Replace that file. The broker reloads it within 2 s, without a restart. `raftline cluster health` warns if the new certificate cannot be used."
       - alert: RaftlineClockDoubted
         expr: "raftline_clock_doubted{job=\"raftline\"} == 1"
         for: 10m
         labels: { severity: warning, job: "raftline" }
         annotations:
           summary: "The clock of {{ $labels.instance }} jumped or differs from the other brokers' clocks, so time-based retention is paused."
-          description: "Correct the broker's clock. In a cluster of one or two brokers, then run `raftline cluster trust-clock NODE` to confirm that the time is right and resume retention."
+          description: "Correct the broker's clock. Retention resumes when at least three brokers' clocks agree. In a smaller cluster, confirm the corrected time with `raftline cluster trust-clock NODE`."
       - alert: RaftlineGroupAbandoned
         expr: "raftline_group_members{job=\"raftline\"} == 0 and delta(raftline_group_lag_records{job=\"raftline\"}[10m]) > 0"
         for: 15m
@@ -106,14 +106,14 @@ groups:
         labels: { severity: warning, job: "raftline" }
         annotations:
           summary: "Share group {{ $labels.group }} has not finished processing a record that is over an hour old."
-          description: "Run `raftline share describe GROUP`. If the group has no members, or its backlog grows, start more consumers before retention deletes the records. If a partition's in-flight and delayed records together reach `share.partition.max.record.locks`, raise that config with `raftline share alter`. If the group delays records for over an hour on purpose, raise the alert's threshold."
+          description: "Run `raftline share describe GROUP`. If the group has no members, or its backlog grows, start more consumers before retention deletes the records. The group stops reading a partition that has `share.partition.max.record.locks` unfinished records, including delayed ones. In that case, raise the limit with `raftline share alter`. If the group delays records for over an hour on purpose, raise the alert's threshold."
       - alert: RaftlineDeadLettersStuck
         expr: "raftline_share_group_pending_dead_letters{job=\"raftline\"} > 0"
         for: 10m
         labels: { severity: warning, job: "raftline" }
         annotations:
           summary: "Share group {{ $labels.group }} has {{ $value }} records waiting to be written to its dead-letter topic."
-          description: "`raftline share configs GROUP` names the dead-letter topic. That topic must exist, have a leader, and have `errors.deadletterqueue.group.enable=true`; `raftline share alter GROUP --create-dlq` creates it. If a write to that topic fails, the leader of the source partition logs why. After a leader change, writing resumes when a consumer fetches. Waiting dead letters count toward `share.partition.max.record.locks`; at that limit, the group stops reading the partition."
+          description: "Find the dead-letter topic with `raftline share configs GROUP`. It must exist, have a leader, and have `errors.deadletterqueue.group.enable=true`. To create it, run `raftline share alter GROUP --create-dlq`. The broker that leads the records' original partition logs why a write failed. If that partition's leader has changed, the writes resume only when a consumer fetches from it. The group stops reading a partition that has `share.partition.max.record.locks` unfinished records, including these."
       - alert: RaftlineLastStableOffsetStuck
         expr: "raftline_oldest_transaction_age_seconds{job=\"raftline\"} > raftline_transaction_timeout_max_seconds{job=\"raftline\"}"
         for: 5m

@@ -157,10 +157,10 @@ const ALERTS: &[Alert] = &[
         query: "increase(raftline_connections_refused_total{JOB}[5m]) > 0",
         minutes: 10,
         severity: WARNING,
-        summary: "{{ $labels.instance }} has reached its connection limit and rejects {{ $labels.door }} connections.",
+        summary: "{{ $labels.instance }} has reached the connection limit of its {{ $labels.door }} API.",
         remedy: "Find the client that leaves connections open, and limit it with \
             `--max-connections-per-address`. If the broker's file descriptor limit (`ulimit -n`) is below \
-            16384, raise that limit.",
+            16384, raise it, which also raises the default connection limits.",
     },
     Alert {
         name: "CertificateExpiring",
@@ -168,8 +168,9 @@ const ALERTS: &[Alert] = &[
         minutes: 10,
         severity: WARNING,
         summary: "The {{ $labels.file }} certificate of {{ $labels.instance }} expires within 14 days.",
-        remedy: "Replace the certificate file. The broker reloads it within 2 s, without a restart. \
-            `raftline cluster health` warns if the new certificate cannot be used.",
+        remedy: "The alert names the certificate file by its role: server, peer, ca or client-ca. Replace \
+            that file. The broker reloads it within 2 s, without a restart. `raftline cluster health` warns \
+            if the new certificate cannot be used.",
     },
     Alert {
         name: "ClockDoubted",
@@ -178,8 +179,8 @@ const ALERTS: &[Alert] = &[
         severity: WARNING,
         summary: "The clock of {{ $labels.instance }} jumped or differs from the other brokers' clocks, so \
              time-based retention is paused.",
-        remedy: "Correct the broker's clock. In a cluster of one or two brokers, then run `raftline cluster \
-            trust-clock NODE` to confirm that the time is right and resume retention.",
+        remedy: "Correct the broker's clock. Retention resumes when at least three brokers' clocks agree. In \
+            a smaller cluster, confirm the corrected time with `raftline cluster trust-clock NODE`.",
     },
     Alert {
         name: "GroupAbandoned",
@@ -196,10 +197,11 @@ const ALERTS: &[Alert] = &[
         minutes: 15,
         severity: WARNING,
         summary: "Share group {{ $labels.group }} has not finished processing a record that is over an hour old.",
-        remedy: "Run `raftline share describe GROUP`. If the group has no members, or its backlog grows, start \
-            more consumers before retention deletes the records. If a partition's in-flight and delayed \
-            records together reach `share.partition.max.record.locks`, raise that config with `raftline share \
-            alter`. If the group delays records for over an hour on purpose, raise the alert's threshold.",
+        remedy: "Run `raftline share describe GROUP`. If the group has no members, or its backlog grows, \
+            start more consumers before retention deletes the records. The group stops reading a partition \
+            that has `share.partition.max.record.locks` unfinished records, including delayed ones. In that \
+            case, raise the limit with `raftline share alter`. If the group delays records for over an hour \
+            on purpose, raise the alert's threshold.",
     },
     Alert {
         name: "DeadLettersStuck",
@@ -208,11 +210,12 @@ const ALERTS: &[Alert] = &[
         severity: WARNING,
         summary: "Share group {{ $labels.group }} has {{ $value }} records waiting to be written to its \
                   dead-letter topic.",
-        remedy: "`raftline share configs GROUP` names the dead-letter topic. That topic must exist, have a \
-            leader, and have `errors.deadletterqueue.group.enable=true`; `raftline share alter GROUP \
-            --create-dlq` creates it. If a write to that topic fails, the leader of the source partition logs \
-            why. After a leader change, writing resumes when a consumer fetches. Waiting dead letters count \
-            toward `share.partition.max.record.locks`; at that limit, the group stops reading the partition.",
+        remedy: "Find the dead-letter topic with `raftline share configs GROUP`. It must exist, have a \
+            leader, and have `errors.deadletterqueue.group.enable=true`. To create it, run `raftline share \
+            alter GROUP --create-dlq`. The broker that leads the records' original partition logs why a \
+            write failed. If that partition's leader has changed, the writes resume only when a consumer \
+            fetches from it. The group stops reading a partition that has `share.partition.max.record.locks` \
+            unfinished records, including these.",
     },
     Alert {
         name: "LastStableOffsetStuck",
