@@ -51,7 +51,8 @@ pub struct ConsumeArgs {
     #[arg(long, short = 'n', value_name = "COUNT")]
     number: Option<u64>,
     /// Stop at the current end of each partition. With --group, stop when the whole group has reached it. With --share,
-    /// stop when the group has no backlog (delayed records count as backlog).
+    /// stop when the group has no backlog. Delayed records, unwritten dead-letter records and records behind an open
+    /// transaction count as backlog.
     #[arg(long)]
     until_end: bool,
     /// Which records of transactions to read.

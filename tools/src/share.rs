@@ -135,6 +135,12 @@ async fn list(common: &GlobalOptions, admin: &Admin) -> anyhow::Result<()> {
 async fn describe(common: &GlobalOptions, admin: &Admin, group: &str) -> anyhow::Result<()> {
     let ShareGroupDescription { members, partitions, .. } = admin.describe_share_group(group).await?;
     let total = ShareBacklog::of(&partitions);
+    if total.pending_dead_letters > 0
+        && let Some(problem) = configs::dead_letter_problem(admin, group).await
+    {
+        let warning = format!("warning: the group cannot write its dead-letter records, because {problem}");
+        output::note(&output::printable(&warning));
+    }
     let backlog = total.records.map_or_else(|| "unknown".to_owned(), output::count);
     let mut text =
         output::printable(&format!("share group {group}, members: {}, backlog: {backlog}", members.len()))

@@ -67,6 +67,7 @@ fn members_share_records_and_reset_repeats_them() {
     assert_eq!(run(&broker, "consume t --share g --until-end", ""), "f\ng\n");
     assert_refused(&broker, "share reset g --topic t --to-offset 8", "no offset 8");
     assert_refused(&broker, "consume t --group g", "is a share group");
+    assert_refused(&broker, "group describe g", "raftline share list");
     assert_refused(&broker, "share delete g --topic other", "no progress");
     run(&broker, "share delete g --topic t", "");
     assert_eq!(json(&broker, "share describe g")["partitions"], json!([]));
@@ -94,7 +95,13 @@ fn list_shows_delayed_records_and_waiting_dead_letters() {
         "oldest_age_ms": null,
     });
     assert_eq!(listed, expected);
+    let warning = || String::from_utf8(broker.run(&words("share describe g"), b"").stderr).unwrap();
+    assert!(warning().contains("topic dlq.t does not exist"), "{}", warning());
+    run(&broker, "topic create dlq.t", "");
+    assert!(warning().contains("errors.deadletterqueue.group.enable=true"), "{}", warning());
+    run(&broker, "topic delete dlq.t --yes", "");
     assert_eq!(json(&broker, "share alter g --create-dlq")["created_topic"], "dlq.t");
+    assert_eq!(warning(), "");
     until_said(r#""pending_dead_letters":0"#, || json(&broker, "share list").to_string());
 
     // A group without the config says why it does not wait.

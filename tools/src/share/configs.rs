@@ -7,6 +7,7 @@ use crate::topic::{config_json, configs_text, parse_config};
 use crate::{input, units};
 use anyhow::{Context as _, anyhow, ensure};
 use clap::Args;
+use raftline_client::descriptions::ConfigEntry;
 use raftline_client::{Admin, ErrorCode, NewTopic};
 use raftline_shard::controller::group_configs::DEAD_LETTER_TOPIC;
 use serde_json::json;
@@ -76,6 +77,32 @@ pub(super) async fn alter(common: &GlobalOptions, admin: &Admin, args: ShareAlte
         }
     }
     common.print(&text, &json!({ "group": group, "altered": is_configured, "created_topic": created }))
+}
+
+/// Explains why a group cannot write its dead-letter records. Returns `None` if the topic's settings are not the cause, or
+/// cannot be read.
+pub(super) async fn dead_letter_problem(admin: &Admin, group: &str) -> Option<String> {
+    let value = |configs: &[ConfigEntry], name: &str| {
+        configs.iter().find(|config| config.name == name).map(|config| config.value.trim().to_owned())
+    };
+    let topic = value(&admin.group_configs(group).await.ok()?, DEAD_LETTER_TOPIC.name)?;
+    let configs = match admin.describe_topic(&topic).await {
+        Ok(described) => described.configs,
+        Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) && !topic.is_empty() => {
+            return Some(format!(
+                "topic {topic} does not exist. Run `raftline share alter {group} --create-dlq`"
+            ));
+        }
+        Err(_) => return None,
+    };
+    let (cause, setting) = if !value(&configs, ACCEPTS_DEAD_LETTERS)?.eq_ignore_ascii_case("true") {
+        ("does not accept them", format!("{ACCEPTS_DEAD_LETTERS}=true"))
+    } else if value(&configs, "cleanup.policy")?.contains("compact") {
+        ("is compacted", "cleanup.policy=delete".to_owned())
+    } else {
+        return None;
+    };
+    Some(format!("topic {topic} {cause}. Run `raftline topic alter {topic} --config {setting}`"))
 }
 
 /// Asks whether to create a missing dead-letter topic. Returns false if there is no terminal.

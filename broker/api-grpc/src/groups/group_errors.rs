@@ -77,7 +77,8 @@ pub(super) fn not_found(group: &str) -> Error {
     error(
         ErrorCode::GroupNotFound,
         format!(
-            "there is no consumer group `{}`: `raftline group list` lists the existing groups",
+            "there is no consumer group `{}`: `raftline group list` lists the consumer groups, and `raftline share list` \
+             the share groups",
             display_name(group)
         ),
     )
