@@ -327,6 +327,19 @@ pub enum EntryError {
     },
 }
 
+/// Describes an entry of this kind for error messages.
+const fn kind_description(kind: EntryKind) -> &'static str {
+    match kind {
+        EntryKind::NoOp => "a new leader's empty first entry",
+        EntryKind::Data => "a record batch",
+        EntryKind::Membership => "a list of replicas",
+        EntryKind::Metadata => "a change to the cluster's metadata",
+        EntryKind::Command => "a log maintenance command",
+        EntryKind::Gap => "a placeholder for entries that compaction removed",
+        EntryKind::Snapshot => "a part of a metadata snapshot",
+    }
+}
+
 impl core::fmt::Display for EntryError {
     fn fmt(&self, formatter: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         match self {
@@ -358,13 +371,22 @@ impl core::fmt::Display for EntryError {
                 crate::limits::ENTRY_PAYLOAD_BYTES_MAX
             ),
             Self::RecordCount { kind, found } => {
-                write!(formatter, "an entry of kind {kind:?} cannot have {found} records")
+                write!(formatter, "the entry ({}) cannot have {found} records", kind_description(*kind))
             }
             Self::Crc { stored, computed } => {
                 write!(formatter, "checksum mismatch: {stored:08x} stored, {computed:08x} computed")
             }
+            // These reasons point to a newer format rather than to corruption, and include their own advice.
+            Self::Payload {
+                reason:
+                    reason @ (PayloadError::Version { .. }
+                    | PayloadError::Tag { .. }
+                    | PayloadError::Command { .. }
+                    | PayloadError::TrimReason { .. }),
+                ..
+            } => write!(formatter, "{reason}"),
             Self::Payload { kind, reason } => {
-                write!(formatter, "the {kind:?} entry is corrupt or in an unsupported format: {reason}")
+                write!(formatter, "the entry ({}) is corrupt: {reason}", kind_description(*kind))
             }
             Self::Batch(reason) => write!(formatter, "the entry's record batch is corrupt: {reason}"),
             Self::Stamp { id, what, header, batch } => {

@@ -251,7 +251,10 @@ fn commands_match_the_layout() {
     }
     assert_eq!(Command::decode(&[2, 0, 2, 5, 0, 0, 0, 0, 0, 0, 0]), Err(PayloadError::Version { found: 2 }));
     let unknown = Command::decode(&[1, 0, 7]).unwrap_err();
-    assert_eq!(unknown.to_string(), "command 7 is unknown to this version: run a newer Raftline");
+    assert_eq!(
+        unknown.to_string(),
+        "this version of Raftline cannot read log maintenance commands of type 7. Run a newer Raftline"
+    );
 }
 
 #[test]

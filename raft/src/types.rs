@@ -444,9 +444,9 @@ impl fmt::Display for Alarm {
             ),
             Self::TruncateCommitted { from, commit } => write!(
                 formatter,
-                "other replicas have lost acknowledged entries. The leader tried to overwrite this replica's \
-                 log from entry {from}, although the log is committed through entry {commit}. This replica \
-                 refused. To find the cause, look at the other brokers' disks for errors"
+                "this replica refused to let the leader overwrite its log from entry {from}, because the \
+                 log is committed through entry {commit}. This means that other replicas have lost \
+                 acknowledged entries. To find the cause, look at the other brokers' disks for errors"
             ),
             Self::MatchPastEnd { node, claimed, last } => write!(
                 formatter,

@@ -24,7 +24,7 @@ pub enum OpenError {
     /// acknowledged.
     #[error(
         "{}: damaged at byte {at}, in data that was already fsynced ({reason}). Nothing was cut from the \
-         log. {CORRUPTION_ADVICE}",
+         log, because that data may have been acknowledged. {CORRUPTION_ADVICE}",
         file.display()
     )]
     Corrupt {

@@ -80,7 +80,7 @@ impl<D: Disk> Resharding<'_, D> {
             shards = before,
             wanted,
             "the new --shards value (the number of partition threads) was not applied, because {obstacle}. \
-             The number of shards stays unchanged until the next start"
+             The broker keeps the previous value until its next start"
         );
         Ok(before)
     }

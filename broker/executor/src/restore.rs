@@ -79,8 +79,9 @@ pub enum RestoreError {
     #[error(transparent)]
     Identity(#[from] IdentityError),
     /// The directories belong to different clusters, or two belong to the same node.
-    #[error("{} conflicts with a directory listed before it. Either the two come from different clusters, or \
-        both are copies of the same broker. List one directory per broker, all from one cluster", .0.display())]
+    #[error("{} cannot be restored together with a directory listed before it. Either the two come from \
+        different clusters, or both are copies of the same broker. List one directory per broker, all from \
+        one cluster", .0.display())]
     MismatchedDirectory(PathBuf),
     /// None of the backups has readable cluster metadata, which is needed to map logs to partitions.
     #[error(

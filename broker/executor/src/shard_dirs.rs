@@ -73,9 +73,9 @@ pub enum ShardDirsError {
     /// A shard's file of Raft terms and votes is an old copy: it has been opened fewer times than the identity file
     /// records.
     #[error(
-        "{file} is an old copy (version {found}, but the broker last used version {promised}), so it lacks \
-         this broker's recent votes in Raft elections. Put the latest file back. If that file is lost, run \
-         `raftline cluster replace NODE`. After that command succeeds, empty the data directory"
+        "{file} is an old copy (it has been opened {found} times, but the latest file {promised} times), so \
+         it lacks this broker's recent votes in Raft elections. Put the latest file back. If that file is \
+         lost, run `raftline cluster replace NODE`. After that command succeeds, empty the data directory"
     )]
     Older {
         file: PathBuf,

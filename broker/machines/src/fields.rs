@@ -303,8 +303,7 @@ impl fmt::Display for RecordError {
             Self::NoTopicName { id } => {
                 write!(
                     formatter,
-                    "a stored coordinator record has a topic id ({id:032x}) without a topic name, so \
-                     Raftline did not write that record"
+                    "a stored coordinator record is malformed (topic id {id:032x} has no topic name)"
                 )
             }
         }

@@ -7,7 +7,8 @@ use alloc::string::String;
 #[must_use]
 pub fn upgrade_hint(needed: u32, now: u32) -> String {
     format!(
-        "feature level {needed} is needed, and the cluster is at {now}. Once all brokers are upgraded, run \
-         `raftline cluster upgrade finalize`"
+        "feature level {needed} is needed, and the cluster is at {now}. The feature level controls which \
+         features the cluster may use. To raise it, upgrade all brokers, then run `raftline cluster upgrade \
+         finalize`"
     )
 }

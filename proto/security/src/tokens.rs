@@ -45,8 +45,8 @@ pub enum TokenError {
     )]
     Audience,
     #[error(
-        "the token lacks a required claim: it needs iss, exp, and a valid user name in the broker's \
-         oauth-user-claim"
+        "the token lacks a required claim: it needs iss, exp, and a valid user name in the claim that the \
+         broker's oauth-user-claim setting names"
     )]
     Incomplete,
     #[error(

@@ -279,8 +279,8 @@ fn verify_pinned(certificate: &Certificate, purpose: ObjectIdentifier, now: Unix
 /// Rejects a CA certificate that is presented as a server's or client's own, with a clearer message than webpki's
 /// `CaUsedAsEndEntity`. This is common, because `openssl req -x509` marks every certificate as a CA.
 fn reject_ca(certificate: &[u8]) -> Result<(), Error> {
-    let message = "the certificate is self-signed or marked as a CA (CA:TRUE), and it is not in the trust file: \
-                   add it to that file, or have a trusted CA issue one with CA:FALSE";
+    let message = "the certificate is self-signed or marked as a CA (CA:TRUE), and it is not in the trust \
+        file: add it to that file, or have a trusted CA issue a new certificate with CA:FALSE";
     if ca_flag(certificate) == Some(true) { Err(explained(message.to_owned())) } else { Ok(()) }
 }
 

@@ -198,7 +198,10 @@ impl fmt::Display for BatchError {
                 "the batch has base offset {found}: clients must send 0, because the leader assigns offsets"
             ),
             Self::Codec { found } => {
-                write!(formatter, "codec {found} is unknown: send 0 none, 1 gzip, 2 snappy, 3 lz4 or 4 zstd")
+                write!(
+                    formatter,
+                    "compression codec {found} is unknown: use none (0), gzip (1), snappy (2), lz4 (3) or zstd (4)"
+                )
             }
             Self::RecordCount { found } => {
                 write!(formatter, "a batch must have 1 to {BATCH_RECORDS_MAX} records, not {found}")

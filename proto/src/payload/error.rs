@@ -1,6 +1,5 @@
 //! The errors of encoding and decoding entry payloads.
 
-use super::VERSION;
 use crate::cursor::CursorError;
 use crate::ids::ProducerId;
 use core::fmt;
@@ -10,7 +9,7 @@ use core::fmt;
 pub enum PayloadError {
     /// The payload was written by a newer Raftline.
     Version {
-        /// The payload's version. The supported one is [`VERSION`].
+        /// The payload's version. The supported one is [`VERSION`](super::VERSION).
         found: u16,
     },
     /// A record has a tag that this version does not know.
@@ -51,30 +50,34 @@ impl fmt::Display for PayloadError {
         match self {
             Self::Version { found } => write!(
                 formatter,
-                "payload version {found} is not supported (this build reads only version {VERSION}): run a \
-                 newer Raftline"
+                "this version of Raftline cannot read data in format version {found}. Run a newer Raftline"
             ),
             Self::Tag { found } => {
                 write!(
                     formatter,
-                    "metadata record type {found} is unknown to this version: run a newer Raftline"
+                    "this version of Raftline cannot read metadata records of type {found}. Run a newer \
+                     Raftline"
                 )
             }
             Self::Command { found } => {
-                write!(formatter, "log command type {found} is unknown to this version: run a newer Raftline")
+                write!(
+                    formatter,
+                    "this version of Raftline cannot read log maintenance commands of type {found}. Run a \
+                     newer Raftline"
+                )
             }
             Self::TrimReason { found } => {
                 write!(
                     formatter,
-                    "a command to delete records has the reason code {found}, which is unknown to this \
-                     version: run a newer Raftline"
+                    "this version of Raftline cannot read record deletion commands with the reason code \
+                     {found}. Run a newer Raftline"
                 )
             }
             Self::Gap { expected, found } => {
                 write!(
                     formatter,
-                    "the marker for entries removed by compaction declares {expected} offsets, but its \
-                     entries add up to {found}"
+                    "the header counts {expected} removed offsets, but the list of removed entries covers \
+                     {found} offsets"
                 )
             }
             Self::Invalid { what } => write!(formatter, "invalid {what}"),

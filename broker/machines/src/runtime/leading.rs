@@ -88,7 +88,7 @@ impl<M: Machine> Runtime<M> {
             ),
             Err(ProduceError::TooLarge { batch_bytes, bytes_max }) => (
                 Abort::Rejected,
-                format!("a batch of {batch_bytes} bytes exceeds the topic's limit of {bytes_max}"),
+                format!("a batch of {batch_bytes} bytes exceeds the topic's limit of {bytes_max} bytes"),
             ),
             Err(ProduceError::NotLeader { .. } | ProduceError::Stopping) => {
                 return self.step_down(now, Abort::Rejected, actions);

@@ -142,8 +142,8 @@ pub(super) fn remove(
             after.iter().filter(|node| !alive.contains(node)).map(NodeId::to_string).collect();
         if down.len() * 2 >= after.len() {
             return refuse(format!(
-                "the metadata quorum would lose its majority, because too many of the remaining voters are \
-                 down. First start, remove or replace broker {}",
+                "too many of the remaining brokers that vote on metadata changes are down, so they could \
+                 not form a majority. First start, remove or replace broker {}",
                 down.join(", ")
             ));
         }
@@ -175,7 +175,7 @@ pub(super) fn set_voter_count(situation: Situation<'_>, wanted: u32) -> Plan {
         let why = match image.feature_level < MOVES_LEVEL {
             true => upgrade_hint(MOVES_LEVEL, image.feature_level),
             false => format!(
-                "an odd number from 1 to {max} is needed (the cluster has {} brokers)",
+                "the voter count must be an odd number from 1 to {max} (the cluster has {} brokers)",
                 image.brokers.len()
             ),
         };

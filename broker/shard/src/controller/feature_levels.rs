@@ -62,8 +62,8 @@ pub(super) fn raise(situation: Situation<'_>, asked: u32) -> Plan {
         let who =
             if behind.is_empty() { "the controller".into() } else { format!("broker {}", behind.join(", ")) };
         let why = format!(
-            "the highest feature level supported by {who} is {newest}, so run a newer raftlined there, then \
-             try again"
+            "the highest feature level supported by {who} is {newest}. Upgrade raftlined there, then try \
+             again"
         );
         return Err(cannot_change(&why));
     }

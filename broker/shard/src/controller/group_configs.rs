@@ -248,13 +248,15 @@ const DUE_HEADER: ConfigKey = key(
     "raftline.due.header",
     text("a header name, or empty"),
     "",
-    "The header with the time before which a record is not delivered, as decimal milliseconds since the Unix epoch.",
+    "The name of the record header that holds a record's earliest delivery time, as decimal milliseconds \
+     since the Unix epoch.",
 );
 const AGE_MAX: ConfigKey = key(
     "raftline.record.age.max.ms",
     int(-1, i64::MAX),
     "-1",
-    "A record whose timestamp is older than this is dead-lettered instead of delivered.",
+    "A record whose timestamp is more than this many milliseconds old is dead-lettered instead of \
+     delivered.",
 );
 const BACKOFF_MAX: ConfigKey = key(
     "raftline.retry.backoff.max.ms",

@@ -173,6 +173,6 @@ pub fn check_deleted(name: &str, configs: &BTreeMap<String, String>) -> Result<(
 /// # Errors
 /// Fails if the topic is internal.
 pub fn check_partitions_added(name: &str) -> Result<(), ControllerError> {
-    let why = "its number of partitions is fixed, because it determines where each key is stored";
+    let why = "partitions cannot be added, because the partition count determines where each key is stored";
     InternalTopic::named(name).map_or(Ok(()), |topic| Err(topic.refusal(why)))
 }

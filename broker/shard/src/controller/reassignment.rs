@@ -124,8 +124,8 @@ fn witnesses(
     if let Some(node) = wanted.iter().find(is_unasked) {
         return Err(format!(
             "broker {node} has been a witness of the partition (a replica that only votes), so it cannot \
-             store the partition's records. Choose another broker, or use --witness to add this one as a \
-             witness again"
+             store the partition's records. Choose another broker, or use --witness to add broker {node} as \
+             a witness again"
         ));
     }
     let of_wanted: Vec<&NodeId> = wanted.iter().filter(|node| witnesses.contains(node)).collect();

@@ -198,9 +198,9 @@ pub(super) fn why_needed(image: &MetadataImage, node: NodeId, removal: Removal) 
     });
     if !coming.is_empty() {
         return Some(format!(
-            "the partitions {coming} are being moved to the broker, and may already need it for their \
-             majority. Run `raftline cluster cancel {node}` first to cancel the moves. If that command \
-             reports that a replica is being rebuilt, wait for the rebuild to finish"
+            "the partitions {coming} are being moved to the broker, and may already need its replicas to \
+             form a majority. Run `raftline cluster cancel {node}` first to cancel the moves. If that \
+             command reports that a replica is being rebuilt, wait for the rebuild to finish"
         ));
     }
     let stuck = partition_names(image, |partition| {

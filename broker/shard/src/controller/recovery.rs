@@ -38,10 +38,11 @@ pub(super) fn recover_partition(
         || partition.witnesses().contains(&survivor)
         || !situation.alive.contains(&survivor)
     {
-        return Err(refused(format!(
-            "broker {survivor} does not answer, or has no records of {name}/{index}. Choose another broker \
-             to recover from"
-        )));
+        let why = match situation.alive.contains(&survivor) {
+            true => format!("has no records of {name}/{index}"),
+            false => "does not answer".into(),
+        };
+        return Err(refused(format!("broker {survivor} {why}. Choose another broker to recover from")));
     }
     let (epoch, last) = before.recovery.map_or((0, Term::ZERO), |last| (last.epoch, last.term));
     let term = next_epoch(situation.image, term.max(last).max(before.settled))?;

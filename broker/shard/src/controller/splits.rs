@@ -21,7 +21,8 @@ pub(super) fn plan(
     let refuse = |why| Err(ControllerError::InvalidSplit { why });
     if TableKind::of(&topic.configs) != Some(TableKind::ShardedRedis) {
         return refuse(format!(
-            "{name} is not a sharded table. Create one with `raftline table create --sharded`"
+            "{name} is not a sharded table, so it cannot be split. To create a table that can, use \
+             `raftline table create --sharded`"
         ));
     }
     let owner = map.owner(slot).clone();
@@ -35,7 +36,8 @@ pub(super) fn plan(
         }
         (SplitPhase::Begin, _) if slot == owner.slots.start => {
             return refuse(format!(
-                "a region of {name} already starts at hash slot {slot}. Choose another hash slot"
+                "a region (a range of hash slots) of {name} already starts at hash slot {slot}. Choose \
+                 another hash slot"
             ));
         }
         (SplitPhase::Begin, Some(running)) => {
@@ -45,7 +47,11 @@ pub(super) fn plan(
             ));
         }
         (SplitPhase::Begin, None) => {
-            at_most("number of regions of one table", topic.partitions.len() + 1, REGIONS_MAX.into())?;
+            at_most(
+                "number of regions (ranges of hash slots) of one Redis table",
+                topic.partitions.len() + 1,
+                REGIONS_MAX.into(),
+            )?;
             map.begin_split(slot);
             records.push(MetadataRecord::PartitionsAdded { id, partitions: place()? });
         }

@@ -11,7 +11,10 @@ pub fn check_topic_name(name: &str) -> Result<(), &'static str> {
         return Err("a topic name must have at least one character");
     }
     if name == "." || name == ".." {
-        return Err("\".\" and \"..\" are not topic names");
+        return Err(
+            "Kafka reserves `.` and `..`, because they refer to directories in file paths. Choose another \
+            name",
+        );
     }
     if name.len() > TOPIC_NAME_BYTES_MAX {
         return Err("a topic name has at most 249 characters");

@@ -133,7 +133,8 @@ pub(crate) fn check_partitions(configs: &Configs, partitions: u32) -> Result<(),
         return Ok(());
     }
     let why = if TableKind::of(configs) == Some(TableKind::ShardedRedis) {
-        "a sharded table gains partitions only when its regions split. Use `raftline table split` instead"
+        "a sharded Redis table gains a partition only when one of its regions (ranges of hash slots) \
+         splits. Use `raftline table split` instead"
     } else {
         "a table has exactly one partition, so that all its changes are ordered. To spread the load, create \
          more tables instead"
@@ -143,7 +144,8 @@ pub(crate) fn check_partitions(configs: &Configs, partitions: u32) -> Result<(),
 
 fn check_regions_unchanged(before: &Configs, after: &Configs) -> Result<(), ControllerError> {
     let [old, new] = [before, after].map(|it| it.get(RAFTLINE_TABLE_REGIONS.name).map_or("", String::as_str));
-    let why = "the controller maintains this config. To add a region, use `raftline table split`";
+    let why = "the controller maintains this config. To add a region (a range of hash slots) to a Redis \
+        table, use `raftline table split`";
     if old == new { Ok(()) } else { Err(refusal(&RAFTLINE_TABLE_REGIONS, after, why.to_owned())) }
 }
 

@@ -456,8 +456,9 @@ impl fmt::Display for ControllerError {
             Self::InvalidFeatureLevel { why } => formatter.write_str(why),
             Self::InvalidReplication { asked, brokers } => write!(
                 formatter,
-                "the topic cannot have {asked} replicas: {brokers} brokers are registered and not cordoned, so \
-                 the number must be from 1 to {brokers}. For more, add a broker or run `raftline cluster uncordon`"
+                "the topic cannot have {asked} replicas: {brokers} brokers are registered and not cordoned, \
+                 so the number must be from 1 to {brokers}. To allow more replicas, add a broker or run \
+                 `raftline cluster uncordon`"
             ),
             // These three match Kafka's wording, which users search for.
             Self::InvalidConfig { name, fault: ConfigFault::Unknown { names }, .. } => {
@@ -517,8 +518,8 @@ impl fmt::Display for ControllerError {
                 )
             }
             Self::SchemasChanged => formatter.write_str(
-                "the subject was changed by another request at the same time, and nothing was done: try \
-                 again",
+                "nothing was done, because another request changed the schema registry subject at the same \
+                 time: try again",
             ),
             Self::SchemaReferenced { subject, version } => write!(
                 formatter,

@@ -150,8 +150,8 @@ impl ShardAlarm {
     pub const KINDS: [&str; 4] = ["raft", "offset_gap", "record_ignored", "unexpected"];
 
     /// The only reason for skipping a metadata record that is not a bug. It includes its own advice.
-    pub(crate) const NEWER_FEATURE_LEVEL: &str =
-        "the cluster's feature level is higher than this broker's version supports: run a newer Raftline";
+    pub(crate) const NEWER_FEATURE_LEVEL: &str = "the cluster's feature level (the set of features that it \
+        may use) is higher than this broker's version supports: run a newer Raftline";
 
     /// Returns a short, fixed label for this alarm's variant.
     #[must_use]

@@ -136,7 +136,7 @@ impl<'a> Translator<'a> {
             _ => return Ok(letter),
         };
         let character = u32::from_str_radix(digits, 16).ok().and_then(char::from_u32);
-        character.ok_or_else(|| format!(r"\{letter}{digits} is not a character"))
+        character.ok_or_else(|| format!(r"\{letter}{digits} is not a valid character code"))
     }
 
     fn open_group(&mut self) -> Result<(), String> {
