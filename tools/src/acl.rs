@@ -27,7 +27,7 @@ pub enum AclCommand {
         #[arg(long, value_parser = resource)]
         resource: Option<NamedResource>,
     },
-    /// Delete the ACLs that `create` adds with the same arguments.
+    /// Delete ACLs. Give the same arguments that you gave to `acl create`.
     Delete(AclArgs),
     /// Check a user's permission and show the deciding rule (exit code 10 if denied).
     Test {

@@ -104,8 +104,8 @@ pub struct LoadArgs {
     /// Also write the results and charts to a self-contained HTML file.
     #[arg(long, value_name = "FILE")]
     pub html: Option<PathBuf>,
-    /// Also write each record's scheduled time and latency as CSV, preferably to a disk that no broker uses. An
-    /// interrupted run loses the last 8 KiB.
+    /// Also write each record's scheduled time and latency as CSV, preferably to a disk that no broker uses. If the run
+    /// is interrupted, up to 8 KiB at the end of the file may be missing.
     #[arg(long, value_name = "FILE")]
     pub latency_log: Option<PathBuf>,
 }
@@ -165,7 +165,7 @@ fn parse_size(text: &str) -> Result<usize, String> {
 
 fn parse_rate(text: &str) -> Result<f64, String> {
     let rate = text.parse().ok().filter(|rate: &f64| *rate > 0.0 && rate.is_finite());
-    rate.ok_or_else(|| "expected more than 0 records a second".into())
+    rate.ok_or_else(|| "expected a number of records per second, greater than 0".into())
 }
 
 fn parse_seconds(text: &str) -> Result<f64, String> {

@@ -22,7 +22,7 @@ pub struct Cli {
 /// The subcommands of `raftline`.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Show a three-broker cluster survive `kill -9` of a leader without losing a record.
+    /// Demonstrate that a three-broker cluster loses no record when a leader is killed with `kill -9`.
     Demo(demo::DemoArgs),
     /// Run a local development cluster until Ctrl-C.
     #[command(after_help = "Examples:\n  \

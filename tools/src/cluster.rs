@@ -113,13 +113,14 @@ pub enum ClusterCommand {
         #[arg(long)]
         accept_loss: bool,
     },
-    /// NOT SAFE: recover the metadata from one broker after permanently losing the majority.
+    /// NOT SAFE: recover the metadata from one broker's copy, after a majority of its copies is permanently lost.
     Recover(recovery::RecoverArgs),
     /// Create data directories for a new cluster from a backup. Needs no running broker.
     Restore(restore::RestoreArgs),
-    /// Take a metadata snapshot. Brokers keep the last two and delete older log entries.
+    /// Take a snapshot of the cluster metadata. Brokers keep the last two snapshots, and delete older entries of the
+    /// metadata log.
     Snapshot,
-    /// Set the number of voters in the metadata group (initially 3).
+    /// Set how many brokers vote on changes to the cluster metadata (initially 3).
     Voters {
         /// An odd number, at most the number of brokers.
         count: u32,
@@ -137,7 +138,7 @@ pub enum ClusterCommand {
         /// The broker's node id.
         node: u32,
     },
-    /// Show or raise the cluster's feature level.
+    /// Show or finalize an upgrade. The cluster's feature level decides which features the brokers may use.
     #[command(subcommand)]
     Upgrade(UpgradeCommand),
 }
@@ -281,11 +282,7 @@ async fn trust_clock(common: &GlobalOptions, node: NodeId) -> anyhow::Result<Exi
 
 async fn snapshot_metadata(common: &GlobalOptions) -> anyhow::Result<()> {
     common.client().await?.admin().snapshot_metadata().await?;
-    membership::print_outcome(
-        common,
-        &json!({ "done": true }),
-        "a snapshot of the cluster metadata was taken and is committed",
-    )
+    membership::print_outcome(common, &json!({ "done": true }), "Took a snapshot of the cluster metadata")
 }
 
 /// Returns the name under which a replica is shown: `topic/partition`, a label for the metadata log, or else its Raft

@@ -36,8 +36,9 @@ pub struct ConsumeArgs {
     group: Option<String>,
     #[command(flatten)]
     share: share::ShareArgs,
-    /// Where to start: `start`, `end`, an offset, or `@TIME` (@2026-11-22T08:30:00Z, @-15m, '2 hours ago', @ seconds or
-    /// ms since 1970). With --group, this applies only to partitions without a committed offset.
+    /// Where to start: `start`, `end`, an offset, or a time. Write a time as @2026-11-22T08:30:00Z, @-15m, '2 hours
+    /// ago', or @ followed by seconds or milliseconds since 1970. With --group, this applies only to partitions without
+    /// a committed offset.
     #[arg(long, value_name = "WHERE", default_value = "start", value_parser = parse_start, allow_hyphen_values = true)]
     from: StartAt,
     /// Start this many offsets before the end of each partition.

@@ -101,10 +101,10 @@ fn print_banner(
     let (rows, nodes): (Vec<_>, Vec<_>) = described.unzip();
     let (brokers, folder) = (processes.addresses().join(","), processes.folder().display().to_string());
     let text = format!(
-        "The cluster is ready, on loopback and without logins. Data and logs are in {folder}\n\n{}\n\
+        "The cluster is ready, on loopback and without authentication. Data and logs are in {folder}\n\n{}\n\
          Try next, in another terminal:\n  export RAFTLINE_BROKERS={brokers}\n  seq 1000 | raftline produce events\n  \
          raftline cluster health --watch\n\nEach HTTP address has a console for your browser at /console.\n\
-         A broker that you kill comes back after {} s. Ctrl-C stops all{}.\n",
+         A broker that you kill comes back after {} s. Ctrl-C stops all brokers{}.\n",
         table(&[">NODE", "KAFKA", "GRPC", "HTTP", "ETCD", "REDIS", ">PID"], &rows),
         args.restart_after,
         if args.data_dir.is_some() { "" } else { ", and removes the data" }

@@ -28,9 +28,19 @@ enum Part {
 }
 
 /// The help text for format strings.
-pub const HELP: &str = "How a record is printed: %s value, %S its length (-1: none), %k key, %K its length, %t topic, \
-%p partition, %o offset, %T timestamp in ms, %h headers as name=value,…, %R value length as 4 bytes (big-endian), \
-%% a percent sign; \\n \\r \\t \\0 \\\\ and \\xHH as in C";
+pub const HELP: &str = r"How to print each record. The format may contain these fields and escapes:
+  %s  value
+  %S  value length in bytes, or -1 for a null value
+  %R  value length as a 4-byte big-endian integer
+  %k  key
+  %K  key length in bytes, or -1 for a null key
+  %t  topic
+  %p  partition
+  %o  offset
+  %T  timestamp in milliseconds
+  %h  headers, as name=value,…
+  %%  percent sign
+  \n \r \t \0 \\ \xHH  escapes, as in C";
 
 impl Format {
     /// Parses a format string.
@@ -49,13 +59,13 @@ impl Format {
                             literal.push(b'%');
                             continue;
                         }
-                        Some(letter) => {
-                            part_of(letter).ok_or_else(|| format!("`%{letter}` is not known. {HELP}"))?
-                        }
+                        Some(letter) => part_of(letter).ok_or_else(|| {
+                            format!("`%{letter}` is not a format field. To print a percent sign, write %%")
+                        })?,
                         None => {
-                            return Err(format!(
-                                "incomplete `%` at the end of the format: write %% for a percent sign. {HELP}"
-                            ));
+                            return Err(
+                                "the format ends with a single `%`. To print a percent sign, write %%".into(),
+                            );
                         }
                     };
                     if !literal.is_empty() {
@@ -129,7 +139,7 @@ fn part_of(letter: char) -> Option<Part> {
 pub fn parse_delimiter(text: &str) -> Result<Bytes, String> {
     match Format::parse(&text.replace('%', "%%")).map(|mut format| format.parts.pop()) {
         Ok(Some(Part::Text(delimiter))) => Ok(delimiter.into()),
-        _ => Err(r"expected some text; \n \r \t \0 \\ and \xHH are as in C".into()),
+        _ => Err(r"expected non-empty text, in which the only escapes are \n \r \t \0 \\ and \xHH".into()),
     }
 }
 
@@ -141,15 +151,14 @@ fn escaped(rest: &mut std::str::Chars<'_>) -> Result<u8, String> {
         Some('0') => Ok(0),
         Some('\\') => Ok(b'\\'),
         Some('x') => {
-            let digits: String = rest.by_ref().take(2).collect();
-            let valid = digits.len() == 2 && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
-            let byte = u8::from_str_radix(&digits, 16).ok().filter(|_| valid);
+            let digits: String = rest.by_ref().take(2).take_while(char::is_ascii_hexdigit).collect();
+            let byte = u8::from_str_radix(&digits, 16).ok().filter(|_| digits.len() == 2);
             byte.ok_or_else(|| {
-                format!("`\\x{digits}` is not a valid byte: write two hexadecimal digits. {HELP}")
+                format!("`\\x{digits}` is incomplete: `\\x` needs two hexadecimal digits, as in `\\x1f`")
             })
         }
-        Some(other) => Err(format!("`\\{other}` is not known. {HELP}")),
-        None => Err(format!("incomplete `\\` at the end: write \\\\ for a backslash. {HELP}")),
+        Some(other) => Err(format!(r"`\{other}` is not a valid escape: use \n \r \t \0 \\ or \xHH")),
+        None => Err(r"the format ends with a single `\`. To print a backslash, write \\".into()),
     }
 }
 
@@ -242,9 +251,14 @@ mod tests {
 
     #[test]
     fn error_names_the_unknown_field_or_escape() {
-        for (format, named) in
-            [("%q", "%q"), ("a%", "%%"), ("\\y", "\\y"), ("\\x4", "\\x4"), ("\\x+1", "\\x+1")]
-        {
+        for (format, named) in [
+            ("%q", "%q"),
+            ("a%", "%%"),
+            ("\\y", "\\y"),
+            ("\\x4", "\\x4"),
+            ("\\x+1", "`\\x` is"),
+            ("\\x1\\n", "`\\x1` is"),
+        ] {
             let error = Format::parse(format).expect_err(format);
             assert!(error.contains(named), "{error}");
         }

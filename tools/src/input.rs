@@ -50,7 +50,7 @@ pub(crate) async fn confirm_deletion(summary: &str) -> anyhow::Result<()> {
     let answer = tokio::task::spawn_blocking(read_line).await??;
     ensure!(
         ["y", "yes"].contains(&&*answer.trim().to_ascii_lowercase()),
-        "nothing was deleted: answer y, or add --yes"
+        "nothing was deleted, because the answer was not y. To skip the question, add --yes"
     );
     Ok(())
 }

@@ -83,7 +83,7 @@ pub fn run() -> ExitCode {
     }
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
-        Err(error) => return fail(&anyhow::Error::new(error).context("cannot start the runtime")),
+        Err(error) => return fail(&anyhow::Error::new(error).context("cannot start the command's threads")),
     };
     let result = runtime.block_on(dispatch(common, command, &matches));
     // A task that still waits for a broker must not delay the exit.

@@ -50,7 +50,8 @@ pub enum LogCommand {
 pub struct DumpArgs {
     /// A broker's data directory, or one Raft group's directory.
     dir: PathBuf,
-    /// Only this Raft group; 0 is the metadata group.
+    /// Only the Raft group with this id. Group 0 holds the cluster metadata, and `raftline partition describe` shows
+    /// the group of a partition.
     #[arg(long, short)]
     group: Option<u64>,
     /// Only entries from this index on.

@@ -41,7 +41,7 @@ pub enum PartitionCommand {
     Transfer(TransferArgs),
     /// Move a partition's replicas to other brokers.
     Move(reassign::MoveArgs),
-    /// NOT SAFE: recover from one replica after permanently losing the majority.
+    /// NOT SAFE: recover a partition from one replica, after a majority of its replicas is permanently lost.
     ///
     /// Records that only the other replicas hold are lost.
     Recover {
@@ -57,7 +57,7 @@ pub enum PartitionCommand {
         #[command(flatten)]
         args: recovery::RecoverArgs,
     },
-    /// Show whether a replica move is in progress, done or superseded.
+    /// Show whether a replica move is in progress, done, or superseded by a later move.
     Change {
         /// TOPIC/PARTITION.
         partition: PartitionArg,
@@ -317,8 +317,8 @@ async fn transfer(common: &GlobalOptions, admin: &Admin, args: &TransferArgs) ->
                     let hint = preferred.map_or_else(String::new, |preferred| {
                         format!(
                             ". The preferred leader is broker {preferred}, which may take over again. To prevent \
-                             that, list the new leader first in `raftline partition move {topic}/{partition} \
-                             --replicas`"
+                             that, run `raftline partition move {topic}/{partition} --replicas NODE,...` with \
+                             the new leader first"
                         )
                     });
                     print(&format!("{topic}/{partition} is led by broker {to} now{hint}\n"))?;

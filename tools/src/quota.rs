@@ -16,8 +16,9 @@ pub enum QuotaCommand {
     Create {
         #[command(flatten)]
         entity: EntityArgs,
-        /// KEY=RATE, where KEY is producer_byte_rate, consumer_byte_rate (bytes per second), request_percentage (of one
-        /// thread) or, with --ip, connection_creation_rate (per second).
+        /// The limits to set. The keys are producer_byte_rate and consumer_byte_rate (bytes per second),
+        /// request_percentage (percent of one thread's time) and, with --ip, connection_creation_rate (connections per
+        /// second).
         #[arg(required = true, value_name = "KEY=RATE", value_parser = rate)]
         rates: Vec<(QuotaKind, QuotaRate)>,
     },
@@ -45,8 +46,8 @@ pub struct EntityArgs {
     /// Connections from this address.
     #[arg(long)]
     ip: Option<String>,
-    /// Select the default quota for users, client ids or addresses. It applies separately to each one that has no quota
-    /// of its own.
+    /// Select the default quota for users, client ids or addresses. Each user, client id or address without a quota of
+    /// its own gets the full default quota.
     #[arg(long, value_name = "TYPE", value_delimiter = ',', value_parser = QuotaEntity::TYPES)]
     default: Vec<String>,
 }

@@ -228,7 +228,8 @@ pub async fn run(common: &GlobalOptions, command: SchemaCommand) -> anyhow::Resu
         SchemaCommand::Register { subject, schema, normalize } => {
             let found = schema.send(|schema| admin.register_schema(&subject, schema, normalize)).await?;
             let (version, id) = (found.version, found.id);
-            let text = format!("version {version} of {subject} is schema {id}\n");
+            let text =
+                format!("The schema is registered as version {version} of {subject}, with schema id {id}\n");
             (json!({ "subject": subject, "version": version, "id": id }), text)
         }
         SchemaCommand::List { prefix, deleted } => list(&admin, &prefix, deleted).await?,

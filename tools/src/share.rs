@@ -25,8 +25,8 @@ pub enum ShareCommand {
     List,
     /// Show a share group's members, and its backlog in each partition.
     Describe { group: String },
-    /// Reset the start offsets of an empty share group. This discards its delivery counts, delays and unwritten
-    /// dead-letter records.
+    /// Reset the start offsets of an empty share group. This discards its delivery counts, its delivery delays, and the
+    /// records that still wait to be written to its dead-letter topic.
     Reset(ShareResetArgs),
     /// Delete an empty share group, or only its progress in one topic. The group's configs remain.
     Delete {

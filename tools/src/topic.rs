@@ -45,7 +45,7 @@ pub enum TopicCommand {
         /// Show this topic's effective values. Without a topic, no cluster is needed.
         name: Option<String>,
     },
-    /// Change configs, or add partitions.
+    /// Change a topic's configs or replication factor, or add partitions.
     Alter(AlterArgs),
     /// Delete topics and all their records.
     Delete(DeleteTopicsArgs),
@@ -127,7 +127,7 @@ pub struct AlterArgs {
     /// Change the replication factor, and wait for the change to complete.
     #[arg(long, value_name = "R", value_parser = clap::value_parser!(u32).range(1..))]
     replication: Option<u32>,
-    /// Do not wait for --replication.
+    /// With --replication: return without waiting for the change to complete.
     #[arg(long, requires = "replication")]
     no_wait: bool,
 }

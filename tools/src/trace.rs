@@ -99,7 +99,7 @@ async fn confirm(common: &GlobalOptions, topic: &str) -> anyhow::Result<()> {
     let answer = tokio::task::spawn_blocking(input::read_line).await??;
     ensure!(
         ["y", "yes"].contains(&&*answer.trim().to_ascii_lowercase()),
-        "no record was written: answer y, or add --yes"
+        "no record was written, because the answer was not y. To skip the question, add --yes"
     );
     Ok(())
 }

@@ -23,7 +23,12 @@ pub(crate) fn whole_seconds(
     move |text| {
         let with_unit = || units::millis(text).filter(|ms| ms.is_multiple_of(1000)).map(|ms| ms / 1000);
         text.trim().parse().ok().or_else(with_unit).filter(|seconds| range.contains(seconds)).ok_or_else(
-            || format!("expected whole seconds in {range:?}, as a number or as a duration such as 30s or 5m"),
+            || {
+                let (least, most) = (range.start(), range.end());
+                format!(
+                    "expected {least} to {most} whole seconds, as a number or as a duration such as 30s or 5m"
+                )
+            },
         )
     }
 }

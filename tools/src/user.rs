@@ -19,7 +19,7 @@ use tokio::time::Instant;
 /// The subcommands of `raftline user`. Principals from certificates and tokens need no user.
 #[derive(Debug, Subcommand)]
 pub enum UserCommand {
-    /// Create a user for SCRAM-SHA-256, SCRAM-SHA-512, PLAIN and HTTP Basic.
+    /// Create a user that can log in with SCRAM-SHA-256, SCRAM-SHA-512, PLAIN or HTTP Basic.
     Create(PasswordArgs),
     /// Change a user's password.
     SetPassword(PasswordArgs),
@@ -44,7 +44,8 @@ pub struct PasswordArgs {
     /// Read the password from the first line of stdin instead of generating one.
     #[arg(long)]
     password_stdin: bool,
-    /// Read the user's password from this file. Without --username, --password-file does the same.
+    /// Read the new password from this file. If you do not log in with --username, you can use --password-file for this
+    /// instead.
     #[arg(long, value_name = "FILE", conflicts_with = "password_stdin")]
     new_password_file: Option<PathBuf>,
     /// Number of PBKDF2 iterations.

@@ -37,7 +37,7 @@ fn invalid_arguments_exit_with_code_2() {
     check(&["produce", "t", "--acks", "all"], 2, &["quorum", "memory", "leader", "none"]);
     check(&["consume", "t", "--from", "middle"], 2, &["start, end, an offset, or @TIME"]);
     check(&["consume", "t", "--from", "@noon"], 2, &["@2026-11-22"]);
-    check(&["consume", "t", "-f", "%q"], 2, &["%q", "%s value"]);
+    check(&["consume", "t", "-f", "%q"], 2, &["`%q` is not a format field", "--help"]);
     check(&["consume", "t", "-g", "g", "-p", "0"], 2, &["--group", "--partition"]);
     check(&["group", "reset", "g", "--to-latest"], 2, &["--topic"]);
     check(&["group", "reset", "g", "--topic", "t"], 2, &["--to-earliest", "--to-time"]);

@@ -35,7 +35,7 @@ fn add_drain_and_replication_changes_move_replicas() {
     assert!(stuck.contains("t/0") && stuck.contains("raftlined --join"), "{stuck}");
 
     for _ in 0..2 {
-        assert!(second.text(&["cluster", "snapshot"], b"").contains("is committed"));
+        assert!(second.text(&["cluster", "snapshot"], b"").contains("Took a snapshot"));
     }
     let third = Broker::join(&second, 3);
     assert!(third.text(&["cluster", "drain", "2"], b"").contains("broker 2 has no replicas"));

@@ -17,7 +17,7 @@ fn subjects_are_registered_checked_and_deleted() {
     let registered = broker.json(&["schema", "register", "orders-value"], ORDER);
     assert_eq!(registered, json!({ "subject": "orders-value", "version": 1, "id": 1 }));
     let text = broker.text(&["schema", "register", "orders-value"], WITH_NOTE);
-    assert_eq!(text, "version 2 of orders-value is schema 2\n");
+    assert_eq!(text, "The schema is registered as version 2 of orders-value, with schema id 2\n");
     let said = broker.refused(&["schema", "check", "orders-value"], WITHOUT_DEFAULT);
     assert!(said.contains("is not compatible with orders-value") && said.contains("/fields/1"), "{said}");
     assert_eq!(

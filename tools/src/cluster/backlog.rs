@@ -107,7 +107,7 @@ impl fmt::Display for Backlog {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "{} left to copy", output::bytes(self.bytes))?;
         self.seconds_left().map_or(Ok(()), |seconds| {
-            write!(formatter, " at {}/s, about {seconds} s", output::bytes(self.bytes_per_second))
+            write!(formatter, " at {}/s, about {seconds} s remaining", output::bytes(self.bytes_per_second))
         })
     }
 }

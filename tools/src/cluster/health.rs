@@ -48,9 +48,9 @@ impl Health {
         }
         if sight.metadata.coordinator_node.is_none() {
             problems.push(
-                "the metadata group has no leader, so topics and settings cannot be changed. Start a majority of \
-                 the brokers that vote on metadata changes. If they are already running, check whether a storage \
-                 error has taken their copy of the metadata offline"
+                "the metadata group has no leader (controller), so topics and settings cannot be changed. Start \
+                 a majority of the brokers that vote on metadata changes. If they are already running, check \
+                 whether a storage error has taken their copy of the metadata offline"
                     .into(),
             );
         }
@@ -180,13 +180,13 @@ fn of_node(status: &NodeStatus) -> Vec<String> {
     if !condition.stuck_shards.is_empty() {
         let what = match condition.stuck_shards.as_slice() {
             [shard] => format!(
-                "shard {shard} is stalled, so its partitions make no progress on this broker. A shard is a thread \
-                 that serves partitions. Either that thread or the disk hangs"
+                "shard {shard} is stalled: this thread serves some of the broker's partitions, and they make no \
+                 progress. Either the thread or the disk hangs"
             ),
             shards => {
                 format!(
-                    "shards {} are stalled, so their partitions make no progress on this broker. A shard is a \
-                     thread that serves partitions. Either those threads or the disk hang",
+                    "shards {} are stalled: these threads serve partitions of the broker, and those partitions \
+                     make no progress. Either the threads or the disk hang",
                     output::nodes(shards)
                 )
             }
@@ -231,13 +231,10 @@ fn of_node(status: &NodeStatus) -> Vec<String> {
             format!(", most recently in {place}: {}", alarm.text)
         });
         let raised = match status.alarm_count {
-            1 => "an alarm".to_owned(),
-            count => format!("{count} alarms"),
+            1 => "an alarm (a failed internal consistency check)".to_owned(),
+            count => format!("{count} alarms (failed internal consistency checks)"),
         };
-        problems.push(format!(
-            "broker {node} has raised {raised} since it started{last}. An alarm is a failed internal \
-             consistency check"
-        ));
+        problems.push(format!("broker {node} has raised {raised} since it started{last}"));
     }
     problems
 }
@@ -428,8 +425,9 @@ fn unfinalized_upgrade(sight: &ClusterSnapshot) -> Option<String> {
     let levels = Levels::of(sight)?;
     let next = levels.next()?;
     Some(format!(
-        "the cluster is at feature level {}, and all brokers support level {next}: run `raftline cluster upgrade \
-         finalize` once you no longer need to roll back",
+        "the upgrade is not finalized: the cluster is at feature level {}, but all brokers support level {next}. \
+         To enable the newer features, run `raftline cluster upgrade finalize` once you no longer need to roll \
+         back",
         levels.now
     ))
 }
@@ -486,7 +484,7 @@ fn uneven_leaders(sight: &ClusterSnapshot) -> Option<String> {
     if most - least > (fair / 2).max(2) {
         let counts: Vec<String> =
             led.iter().map(|(node, count)| format!("broker {node} leads {count}")).collect();
-        return Some(format!("leaders are uneven: {}. {hint}", counts.join(", ")));
+        return Some(format!("partition leaders are uneven: {}. {hint}", counts.join(", ")));
     }
     None
 }

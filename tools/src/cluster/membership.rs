@@ -46,7 +46,7 @@ pub async fn set_priority(common: &GlobalOptions, node: u32, priority: u32) -> a
     print_outcome(
         common,
         &json!({ "node": node, "priority": priority }),
-        &format!("broker {node} has priority {priority}: {follows}"),
+        &format!("broker {node} now has leader priority {priority}: {follows}"),
     )
 }
 

@@ -161,8 +161,8 @@ impl<'s> Loss<'s> {
             ),
             Err(why) => match self.recreate_on {
                 Some(node) => format!(
-                    "{place}: ALL its records are lost, including any on broker {}. The partition restarts \
-                     empty on broker {node}{closed}\n",
+                    "{place}: ALL its records are lost, including any that its old replicas (on broker {}) still \
+                     hold. The partition restarts empty on broker {node}{closed}\n",
                     output::nodes(&self.partition.replicas)
                 ),
                 None if self.has_copy => format!("{place}: {why}{closed}\n"),
@@ -226,7 +226,8 @@ pub async fn partitions(
     let sight = fresh_snapshot(common).await?;
     ensure!(
         Survivors::of(&sight, 0).has_leader(),
-        "the metadata group has no leader: start more brokers, or run `raftline cluster recover` first"
+        "partitions cannot be recovered while the metadata group has no leader (controller). Start more brokers, \
+         or run `raftline cluster recover` first"
     );
     let scope = Scope { only, to: args.to, may_be_empty };
     let losses = Loss::all(&sight, scope);
@@ -392,7 +393,7 @@ pub(super) async fn confirm(plan: &str) -> anyhow::Result<()> {
     let typed = tokio::task::spawn_blocking(|| io::stdin().lines().next()).await?.transpose()?;
     ensure!(
         typed.as_deref().map(str::trim) == Some(CONFIRMATION),
-        "nothing was recovered: `{CONFIRMATION}` was not typed"
+        "nothing was recovered, because the confirmation `{CONFIRMATION}` was not typed"
     );
     Ok(())
 }

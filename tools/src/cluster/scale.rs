@@ -39,15 +39,22 @@ pub(super) async fn run(common: &GlobalOptions, args: &ScaleArgs) -> anyhow::Res
             }
         }
     }
-    let listed = |nodes: &[u32]| if nodes.is_empty() { "none".to_owned() } else { output::nodes(nodes) };
+    let brokers = |nodes: &[u32]| match nodes {
+        [node] => format!("broker {node}"),
+        _ => format!("brokers {}", output::nodes(nodes)),
+    };
+    let outcome = match (removed.is_empty(), filled.is_empty()) {
+        (true, true) => "no broker had to be removed, and no replicas were moved".to_owned(),
+        (true, false) => format!("moved replicas to {}", brokers(&filled)),
+        (false, true) => format!("removed {}", brokers(&removed)),
+        (false, false) => {
+            format!("removed {}, and moved replicas to {}", brokers(&removed), brokers(&filled))
+        }
+    };
     print_outcome(
         common,
         &json!({ "removed": removed, "filled": filled }),
-        &format!(
-            "Brokers removed: {}. Brokers that received replicas: {}",
-            listed(&removed),
-            listed(&filled)
-        ),
+        &format!("Finished scaling the cluster: {outcome}"),
     )
 }
 

@@ -17,7 +17,7 @@ use std::process::ExitCode;
 pub enum UpgradeCommand {
     /// Show the cluster's feature level and the highest level that each broker supports.
     Status,
-    /// Raise the feature level after all brokers are upgraded.
+    /// Enable the features of a new version by raising the feature level. Upgrade all brokers first.
     ///
     /// Afterwards, older versions can neither join the cluster nor read its data directories.
     Finalize {
@@ -107,5 +107,5 @@ pub(super) fn show(sight: &ClusterSnapshot, output: OutputFormat) -> anyhow::Res
     });
     let rows: Vec<Vec<String>> = rows.collect();
     let brokers = table(&[">NODE", "VERSION", ">MAX LEVEL"], &rows);
-    Ok(print(&format!("feature level {}; {hint}\n\n{brokers}", levels.now))?)
+    Ok(print(&format!("the cluster is at feature level {}; {hint}\n\n{brokers}", levels.now))?)
 }

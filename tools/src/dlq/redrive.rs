@@ -80,7 +80,7 @@ pub(super) async fn run(common: &GlobalOptions, client: &Client, args: RedriveAr
     }
     let result = redrive.all().await.map_err(|error| match error.downcast_ref() {
         Some(TransactionError::Fenced { .. }) => {
-            anyhow!("another `dlq redrive` of {} has taken over", args.topic)
+            anyhow!("another `dlq redrive` of {} was started, and has taken over from this one", args.topic)
         }
         _ => error,
     });

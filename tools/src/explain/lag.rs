@@ -73,7 +73,7 @@ pub(super) async fn explain(
             String::new()
         } else {
             format!(
-                "; in {seconds:.0} s, {} records were produced and {} were committed",
+                "; in {seconds:.0} s, {} records were produced and the group committed {}",
                 count(it.produced),
                 count(it.read)
             )
@@ -85,7 +85,8 @@ pub(super) async fn explain(
     let (mut cause, mut why) = cause(&before, &after, &paces, seconds);
     if has_only_markers && cause == "none" {
         why =
-            "the group is keeping up. The remaining offsets hold transaction markers, which are not records"
+            "the group is keeping up. Its reported lag consists only of transaction markers, which take up \
+             offsets but are not records"
                 .to_owned();
     }
     for pace in paces.iter().filter(|it| it.is_behind).take(PARTITIONS_SHOWN) {

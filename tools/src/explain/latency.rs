@@ -39,7 +39,10 @@ pub(super) async fn explain(
     if let Some(partition) = info.partitions.iter().find(|it| it.leader_node.is_none()) {
         let found = of_partition(common, admin, topic, partition.partition).await?;
         return Ok(Explanation {
-            sentence: format!("Producers of {topic} wait for a leader. {}", found.sentence),
+            sentence: format!(
+                "Producers of {topic} are waiting, because a partition has no leader. {}",
+                found.sentence
+            ),
             ..found
         });
     }
@@ -69,9 +72,10 @@ pub(super) async fn explain(
         None => (
             "no-traffic",
             format!(
-                "No batch of {topic} was acknowledged in {} s, or the topic has no per-topic metrics. To time one \
-                 record, run `raftline trace produce SCRATCH_TOPIC`. That command writes a real record, so use a \
-                 scratch topic",
+                "The latency of {topic} is unknown, because the metrics show no acknowledged batch in {} s. \
+                 Either the topic is idle, or it has no per-topic metrics (see the broker option \
+                 --metrics-series-max). To time one record, run `raftline trace produce SCRATCH_TOPIC`. That \
+                 command writes a real record, so use a scratch topic",
                 window.as_secs()
             ),
         ),
@@ -132,8 +136,8 @@ fn cause(
         (
             "quota",
             format!(
-                "quotas throttle that broker's clients. Summed over the clients of all topics, the delay is \
-                 {throttled:.1} s per second. See `raftline quota list`"
+                "quotas throttle that broker's clients. Each second, the broker delays its clients (of all \
+                 topics) by {throttled:.1} s in total. See `raftline quota list`"
             ),
         )
     } else if busy > BUSY_SHARE_MIN {

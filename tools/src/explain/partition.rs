@@ -130,7 +130,7 @@ impl PartitionView<'_> {
             _ if !own.failure.is_empty() => {
                 return Some(format!("broker {node}'s replica is offline, {}", gist(&own.failure)));
             }
-            "stuck" | "busy" => "its disk or the thread that serves the partition hangs".to_owned(),
+            "stuck" | "busy" => "either its disk or the partition's thread hangs".to_owned(),
             _ if is_full(status) => "its disk is full".to_owned(),
             _ if is_in_sync => return None,
             _ if !unheard.is_empty() && own.last_index < committed => {

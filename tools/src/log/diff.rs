@@ -92,11 +92,12 @@ fn compare_entries(logs: &[Option<Log<OfflineDisk>>], comparison: &mut Compariso
             let other = other.with_context(|| format!("copy {copy}"))?;
             if other != entry && !is_compacted(&entry, &other, *gaps_through) {
                 let what = if other.0 == entry.0 { "payload" } else { "header" };
-                comparison.difference = Some(format!(
-                    "{} in copy {one} and {} in copy {copy} differ in {what}",
-                    super::entry_name(&entry.0),
-                    super::entry_name(&other.0),
-                ));
+                let (name, other_name) = (super::entry_name(&entry.0), super::entry_name(&other.0));
+                comparison.difference = Some(if name == other_name {
+                    format!("{name} has a different {what} in copy {one} than in copy {copy}")
+                } else {
+                    format!("copy {one} has {name} where copy {copy} has {other_name}")
+                });
                 return Ok(());
             }
         }
@@ -231,17 +232,20 @@ pub fn run(common: &GlobalOptions, dirs: &[PathBuf]) -> anyhow::Result<ExitCode>
             }))?;
             continue;
         }
-        let last: Vec<String> =
-            last.iter().map(|last| last.map_or("-".into(), |last| last.to_string())).collect();
-        rows.push(vec![
-            group.to_string(),
-            output::count(comparison.compared),
-            last.join(" "),
-            result(comparison),
-        ]);
+        let mut row = vec![group.to_string(), output::count(comparison.compared)];
+        row.extend(last.iter().map(|last| last.map_or_else(|| "-".to_owned(), |last| last.to_string())));
+        row.push(result(comparison));
+        rows.push(row);
     }
     if common.output == OutputFormat::Text {
-        print(&table(&[">RAFT GROUP", ">COMPARED", "LAST INDEXES", "RESULT"], &rows))?;
+        let mut headings = vec![">RAFT GROUP".to_owned(), ">ENTRIES COMPARED".to_owned()];
+        for (copy, dir) in (1..).zip(dirs) {
+            print(&format!("copy {copy}: {}\n", dir.display()))?;
+            headings.push(format!(">LAST ENTRY (COPY {copy})"));
+        }
+        headings.push("RESULT".to_owned());
+        let headings: Vec<&str> = headings.iter().map(String::as_str).collect();
+        print(&format!("\n{}", table(&headings, &rows)))?;
     }
     Ok(if different { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }

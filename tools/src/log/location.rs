@@ -50,7 +50,11 @@ pub fn find(path: &Path, wanted: Option<GroupId>) -> anyhow::Result<Vec<LogLocat
         let all: Vec<String> = places.iter().map(|place| place.group.to_string()).collect();
         places.retain(|place| place.group == wanted);
         if places.is_empty() {
-            bail!("{} holds no Raft group {wanted}, only the Raft groups {}", path.display(), all.join(", "));
+            bail!(
+                "{} holds no Raft group {wanted}. It holds these groups: {}",
+                path.display(),
+                all.join(", ")
+            );
         }
     }
     places.sort_unstable_by_key(|place| place.group);

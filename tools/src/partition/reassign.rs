@@ -64,8 +64,10 @@ pub(super) async fn run(common: &GlobalOptions, admin: &Admin, args: &MoveArgs) 
             );
             let adding = if info.adding.is_empty() { &info.awaited } else { &info.adding };
             let (adding, removing) = (output::nodes(adding), output::nodes(&info.removing));
-            let _ =
-                writeln!(io::stderr(), "{topic}/{partition}: adding {adding}, removing {removing}{backlog}");
+            let _ = writeln!(
+                io::stderr(),
+                "{topic}/{partition}: brokers being added: {adding}, being removed: {removing}{backlog}"
+            );
         }
         tokio::time::sleep(POLL).await;
         info = lookup(admin, &args.partition).await?;

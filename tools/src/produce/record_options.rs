@@ -26,9 +26,9 @@ pub(super) struct RecordArgs {
     /// Split each line into key and value at the first SEPARATOR. Accepts the same escapes as --delimiter.
     #[arg(long, short = 'K', value_name = "SEPARATOR", value_parser = crate::format::parse_delimiter)]
     key_separator: Option<Bytes>,
-    /// Each line is an object with `value` (null: a tombstone) and any of `key`, `headers`, `timestamp` and
-    /// `partition`, as `consume -o json` prints them. The output of `kcat -J` works too. Headers may be an object; a key
-    /// or value that is not a string is sent as its JSON.
+    /// Read each line as a JSON object, as printed by `consume -o json` or `kcat -J`. The field `value` is required,
+    /// and null means a tombstone. `key`, `headers` (a list or an object), `timestamp` and `partition` are optional. A
+    /// key or value that is not a string is sent as JSON text.
     #[arg(long, conflicts_with = "key_separator")]
     pub(super) json: bool,
     /// With --json: partition by key, ignoring the `partition` field.

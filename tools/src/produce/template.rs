@@ -26,7 +26,9 @@ impl Template {
         while let Some((before, rest)) = text.split_once("{{") {
             let (name, after) =
                 rest.split_once("}}").ok_or("the template has a `{{` without a closing `}}`")?;
-            let field = field(name.trim()).ok_or_else(|| format!("unknown field `{name}`. {HELP}"))?;
+            let field = field(name.trim()).ok_or_else(|| {
+                format!("unknown field `{name}`: expected count, time, unix_ms, uuid or `random N`")
+            })?;
             parts.extend([TemplatePart::Text(before.into()), field]);
             text = after;
         }

@@ -109,6 +109,6 @@ impl<'b> LimitCheck<'b> {
                 return Ok((number >> 1).cast_signed() ^ -(number & 1).cast_signed());
             }
         }
-        bail!("a number has more than 64 bits")
+        bail!("the Avro data contains an integer of more than 64 bits")
     }
 }

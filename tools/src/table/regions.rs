@@ -15,10 +15,12 @@ use std::time::Duration;
 pub struct SplitArgs {
     /// Table name.
     table: String,
-    /// The region to divide evenly by size [default: the largest].
+    /// Number of the region (a range of hash slots) to split into two halves of about equal size. `raftline table
+    /// describe` lists the regions [default: the largest region].
     #[arg(long, value_name = "N", conflicts_with = "at")]
     region: Option<u32>,
-    /// The first hash slot of the new region.
+    /// Split at this hash slot. The region that contains the slot keeps the lower slots, and a new region takes the
+    /// rest.
     #[arg(long, value_name = "SLOT", value_parser = clap::value_parser!(u32).range(1..16_384))]
     at: Option<u32>,
     /// Return once the split has begun.
@@ -32,7 +34,8 @@ pub(super) async fn split(common: &GlobalOptions, args: SplitArgs) -> anyhow::Re
     let name = &args.table;
     if args.no_wait {
         let text = format!(
-            "Splitting at hash slot {slot}. Follow the split with `raftline table describe {name}`\n"
+            "Started splitting table {name} at hash slot {slot}. Follow the progress with `raftline table \
+             describe {name}`\n"
         );
         return common.print(&text, &json!({ "table": name, "slot": slot, "done": false }));
     }
@@ -65,7 +68,8 @@ async fn begin(table: &RedisTable, args: &SplitArgs) -> anyhow::Result<u32> {
                 .max_by_key(|region| (region.size.map(|size| size.bytes), region.slots.len()))
                 .with_context(|| {
                     format!(
-                        "there is no such region: list them with `raftline table describe {}`",
+                        "the table has no region with that number. To list its regions (ranges of hash slots), \
+                         run `raftline table describe {}`",
                         args.table
                     )
                 })?;

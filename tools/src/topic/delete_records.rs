@@ -21,7 +21,8 @@ pub struct DeleteRecordsArgs {
     /// Topic name.
     #[arg(required_unless_present = "offset_json_file", requires = "before")]
     topic: Option<String>,
-    /// Delete the records before this offset, before `@TIME` (@2026-11-22T08:30, '7 days ago'), or all of them (`end`).
+    /// Delete the records before this position: an offset, a time (such as @2026-11-22T08:30 or '7 days ago'), or `end`
+    /// to delete all records.
     #[arg(long, visible_alias = "offset", value_name = "WHERE", value_parser = parse_position, allow_hyphen_values = true)]
     before: Option<StartAt>,
     /// Only these partitions. May be repeated [default: all].
@@ -119,7 +120,7 @@ fn read_file(file: &Path) -> anyhow::Result<BTreeMap<TopicPartition, StartAt>> {
     let parsed: OffsetJsonFile = serde_json::from_str(&input::read_text(file)?).with_context(|| {
         format!(r#"{name} is not of the form {{"partitions": [{{"topic": "orders", "partition": 0, "offset": 10}}]}}"#)
     })?;
-    ensure!(parsed.version.is_none_or(|version| version == 1), "{name} has an unknown version: expected 1");
+    ensure!(parsed.version.is_none_or(|version| version == 1), "the `version` field in {name} must be 1");
     ensure!(!parsed.partitions.is_empty(), "{name} lists no partitions");
     let mut wanted = BTreeMap::new();
     for OffsetJsonEntry { topic, partition, offset } in parsed.partitions {

@@ -65,7 +65,7 @@ fn expand_braces(pattern: &str) -> anyhow::Result<Vec<String>> {
         })?;
         ensure!(
             names.len() * choices.len() <= NAMES_MAX,
-            "`{pattern}` stands for more than {NAMES_MAX} topics: split it"
+            "`{pattern}` expands to more than {NAMES_MAX} topic names: use smaller patterns"
         );
         names = names
             .iter()
