@@ -71,7 +71,7 @@ fn health_reports_each_problem_of_a_broker() {
     assert_eq!(topics[0]["partitions"][4]["under_replicated"], true);
     assert!(three.log(2).contains("partition=\"t/4\""), "{}", three.log(2));
     let refused = three.text(&["partition", "transfer", "t/4", "--to", "2"]);
-    assert!(refused.contains("t/4 on broker 2 is offline, so it cannot lead"), "{refused}");
+    assert!(refused.contains("broker 2 cannot lead t/4, because its replica is offline"), "{refused}");
 
     // Leave one free file descriptor, which the health request's connection takes.
     let pid = rustix::process::Pid::from_child(three.brokers[0].as_ref().expect("it runs"));

@@ -38,8 +38,8 @@ fn refusal(place: PartitionName<'_>, why: &DeleteError) -> Error {
         DeleteError::CompactedOnly => errors::error(
             ErrorCode::InvalidRequest,
             format!(
-                "records cannot be deleted, because {place} is only compacted (cleanup.policy=compact). Add \
-                 `delete` to the topic's cleanup.policy first"
+                "records cannot be deleted from {place}, because the topic has cleanup.policy=compact. \
+                 Change that config to `compact,delete` first"
             ),
         ),
         DeleteError::LeadershipLost { .. } | DeleteError::TimedOut => errors::error(

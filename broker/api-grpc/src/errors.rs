@@ -140,7 +140,7 @@ pub(crate) fn not_leader(what: impl fmt::Display, leader: Option<NodeId>) -> Err
         Some(leader) => {
             format!("{what} is led by broker {leader}, not by this broker: send the request to the leader")
         }
-        None => format!("{what} has no leader that this broker knows of: try again in a moment"),
+        None => format!("this broker knows of no leader for {what}: try again in a moment"),
     };
     let leader_node = leader.map(|node| node.0);
     Error { leader_node, ..error(ErrorCode::NotLeader, message) }
@@ -222,8 +222,9 @@ pub(crate) fn produce(place: PartitionName<'_>, found: &ProduceError) -> Error {
         ProduceError::OutOfOrderSequence { expected, found } => error(
             ErrorCode::OutOfOrderSequence,
             format!(
-                "{place} expected sequence {expected} of this producer and got {found}: an earlier batch is \
-                 missing, or this batch is older than the producer's last five batches"
+                "the batch is out of order: {place} expected sequence {expected} of this producer and got \
+                 {found}. Either an earlier batch is missing, or this is a retry of a batch older than the \
+                 producer's last five batches"
             ),
         ),
         ProduceError::ProducerFenced { current, found } => error(

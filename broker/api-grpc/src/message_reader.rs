@@ -64,7 +64,8 @@ impl MessageReader {
         let Some(ReceivedMessage { mut framed, memory }) = self.next().await? else { return Ok(None) };
         if framed[0] != 0 {
             return Err(Status::internal(
-                "compressed gRPC messages are not supported: compress the batch instead",
+                "gRPC compression is not supported: turn it off in the client. Record batches can still be \
+                 compressed",
             ));
         }
         framed.advance(PREFIX_BYTES);

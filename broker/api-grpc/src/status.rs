@@ -227,8 +227,8 @@ async fn try_transfer(broker: &Broker, request: TransferRequest) -> Result<(), E
         TransferFailure::Closed(why) => {
             let why = why.map_or_else(String::new, |why| format!(" ({why})"));
             invalid(format!(
-                "the replica of {place} on broker {wanted} is offline, so it cannot lead: its storage \
-                 failed{why}. See `raftline cluster health`"
+                "broker {wanted} cannot lead {place}, because its replica is offline after a storage \
+                 error{why}. See `raftline cluster health`"
             ))
         }
         TransferFailure::AlreadyLeader(node) => invalid(format!("broker {node} leads {place} already")),

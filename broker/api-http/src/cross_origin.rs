@@ -21,8 +21,8 @@ pub(crate) fn check(broker: &Broker, request: &Request, is_for_browsers: bool) -
     // DNS rebinding: any site can point its own name at 127.0.0.1, and then counts as the same origin.
     if trusts_loopback && (is_for_browsers || !origin.is_empty()) && !is_ip_or_localhost(host) {
         return forbidden(
-            "this listener has no authentication, so browsers must address it by IP address or as localhost. \
-             To allow other host names, start the broker with --insecure-listen",
+            "the request was rejected, because browsers may reach a listener without authentication only by \
+             IP address or as localhost. To allow other host names, start the broker with --insecure-listen",
         );
     }
     let is_own = match site {
@@ -32,7 +32,8 @@ pub(crate) fn check(broker: &Broker, request: &Request, is_for_browsers: bool) -
     };
     if !is_own && !request.method().is_safe() {
         return forbidden(
-            "cross-origin pages cannot make changes: serve the page from the same origin through a proxy",
+            "the request was rejected, because cross-origin pages cannot make changes. Use a proxy to serve \
+             the page and this API from the same origin",
         );
     }
     Ok(())

@@ -141,7 +141,9 @@ fn check_mode(listener: &ListenerState) -> Result<(), KafkaError> {
     match listener.broker.security.config.acls {
         AclMode::Off => Err((
             ErrorCode::SecurityDisabled,
-            "there is no authorizer: start the brokers with --acls log or enforce".into(),
+            "ACLs are off, so there is no authorizer: start the brokers with `--acls enforce` or \
+             `--acls log`"
+                .into(),
         )),
         AclMode::Log | AclMode::Enforce => Ok(()),
     }

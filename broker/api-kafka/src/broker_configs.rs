@@ -65,7 +65,7 @@ fn startup_configs(listener: &ListenerState) -> Vec<ConfigRow> {
             "group.consumer.migration.policy",
             groups.migration.name().to_owned(),
             STRING,
-            "The protocol changes allowed while a group has members: from the classic to the consumer protocol \
+            "How a group that has members may switch protocols: from the classic to the consumer protocol \
              (upgrade), the reverse (downgrade), or both (--group-consumer-migration-policy).",
         ),
         (

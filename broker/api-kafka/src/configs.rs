@@ -218,7 +218,13 @@ pub(crate) async fn alter_incrementally(
             let change = match (config.config_operation, config.value) {
                 (SET, Some(value)) => ConfigChange::Set(value.to_string()),
                 (SET, None) => {
-                    return Err((ErrorCode::InvalidRequest, format!("config `{name}` is set to null")));
+                    return Err((
+                        ErrorCode::InvalidRequest,
+                        format!(
+                            "config `{name}` cannot be set to null: give a value, or reset the config \
+                             with the DELETE operation"
+                        ),
+                    ));
                 }
                 (DELETE, _) => ConfigChange::Reset,
                 (APPEND, _) => ConfigChange::List(ListChange::Append, words),

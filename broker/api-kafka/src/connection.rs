@@ -478,8 +478,8 @@ async fn write_responses(
         let answer = later.await?;
         if pages_lost() != lost_before {
             // Some of the response's bytes may now be zeros, and not every client verifies checksums.
-            let why = "part of a log file became unreadable before the response was sent, so the response \
-                 might have contained corrupt records";
+            let why = "a response was discarded, because part of a log file became unreadable and the \
+                 response's records could be corrupt";
             return Err(CloseReason::refused(why));
         }
         let written = timeout(limits::KAFKA_WRITE_TIMEOUT, write_all(&mut writer, answer)).await;

@@ -46,7 +46,7 @@ pub(crate) async fn find(
             TRANSACTIONS => transactions::coordinator(listener, call, &key).await,
             _ => Err((
                 ErrorCode::InvalidRequest,
-                "only group and transaction coordinators are supported".to_owned(),
+                "FindCoordinator supports only the key types GROUP and TRANSACTION".to_owned(),
             )),
         };
         coordinators.push((key, found));

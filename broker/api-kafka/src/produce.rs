@@ -332,15 +332,19 @@ fn error_message(found: &ProduceError) -> String {
             format!("producer epoch {found} is fenced: the current epoch is {current}")
         }
         ProduceError::Unverified => {
-            "the transaction ended, or the partition's leader changed, while the batch was being verified: nothing \
-             was appended"
+            "nothing was appended, because the broker could not confirm that the batch's transaction is \
+             still open. The transaction may have ended, or the partition's leader may have changed"
                 .into()
         }
         ProduceError::UnexpectedOffset { expected, next } => {
-            format!("the partition's next offset is {next}, not {expected}: nothing was appended")
+            format!(
+                "nothing was appended, because the producer expected offset {expected}, but the \
+                 partition's next offset is {next}"
+            )
         }
         ProduceError::TransactionState => {
-            "the producer has an open transaction in this partition, so its batches must be transactional".into()
+            "the producer has an open transaction in this partition, so its batches must be transactional"
+                .into()
         }
         ProduceError::TimedOut => {
             "no majority of the replicas answered in time, so the batch may or may not have been written"

@@ -169,7 +169,10 @@ fn verdicts(batches: &[AcknowledgementBatch], may_renew: bool) -> Result<Vec<Ack
                 _ => return Err(invalid("the acknowledgement type is unknown")),
             };
             if runs.len() >= SHARE_ACKNOWLEDGEMENTS_MAX {
-                return Err(invalid("the request acknowledges more records than a consumer can hold"));
+                return Err(invalid(
+                    "the request acknowledges too many separate offset ranges in one \
+                     partition: split the request",
+                ));
             }
             let through = if types.len() == 1 { last } else { first + run.len() as u64 - 1 };
             runs.push(Acknowledgement { offsets: first..=through, verdict });

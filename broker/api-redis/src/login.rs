@@ -20,8 +20,9 @@ impl Session {
             _ => return Err("ERR syntax error".into()),
         };
         if !self.identity.policy.sasl {
-            return Err("ERR AUTH <password> called without any password configured for the default user. This listener \
-                has no logins: connect without a password, or start the broker with --redis sasl+tls://HOST:PORT"
+            return Err("ERR AUTH <password> called without any password configured for the default user. \
+                 SASL is not enabled on this listener: connect without a password, or start the broker with \
+                 --redis sasl+tls://HOST:PORT"
                 .into());
         }
         let [user, password] = [user, password].map(|text| String::from_utf8_lossy(text).into_owned());

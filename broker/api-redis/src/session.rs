@@ -116,8 +116,8 @@ impl Session {
         let route = table.route(command, args).ok_or(CROSS_SLOT)?;
         if route.concerns_all_keys && table.is_sharded && self.transaction.is_open() {
             return Err(
-                "ERR in a sharded table, a transaction cannot contain a command that covers all keys, \
-                 such as SCAN or FLUSHALL"
+                "ERR a transaction cannot contain a command that covers all keys, such as SCAN or FLUSHALL, \
+                 because this is a sharded table (its keys are spread over partitions)"
                     .into(),
             );
         }
@@ -259,8 +259,8 @@ fn cannot_open(name: &str, error: OpenError) -> Refusal {
     match error {
         OpenError::NotATable => {
             format!(
-                "ERR the topic {name} is not a Redis table. Delete it and create it with `raftline table create {name} \
-                 --redis`, or start the brokers with another --redis-table"
+                "ERR the topic {name} is not a Redis table. Start the brokers with another --redis-table, \
+                 or delete the topic and run `raftline table create {name} --redis`"
             )
         }
         OpenError::Topic(TopicError::Refused(refused)) if !refused.is_retriable() => {

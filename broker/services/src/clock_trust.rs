@@ -24,7 +24,10 @@ impl ClockTrust {
     pub async fn restore(&self) -> Timestamp {
         let change = || changes::one("trust-clock", format!("broker:{}", self.node), serde_json::json!({}));
         let trust = async {
-            tracing::info!("this broker's wall clock is trusted again at an operator's request");
+            tracing::info!(
+                "an operator confirmed that this broker's wall clock is correct, so the clock is \
+                 trusted again"
+            );
             let now = self.clock.system_now();
             self.pulse.trust_clock(now);
             now.wall

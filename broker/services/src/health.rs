@@ -79,8 +79,8 @@ impl Health {
         let stuck = self.view.condition(self.identity.node()).stuck;
         let told = |shard| {
             format!(
-                "shard {shard} is stalled: the shard (a thread that serves partitions) or its disk has \
-                 stopped responding"
+                "shard {shard} is stalled. A shard is a thread that serves partitions; either the thread or \
+                 its disk has stopped responding"
             )
         };
         stuck.into_iter().map(told).collect()

@@ -132,9 +132,9 @@ impl RecoveryCheck {
             None => better_copy(&copies, survivor)?,
         };
         Some(format!(
-            "{topic}/{index} was not recovered, because {reason}. Check that you can reach that broker \
-             from this machine, so that the command can consider that broker's copy. Then run the command \
-             again"
+            "{topic}/{index} was not recovered, because {reason}. The command considers only the copies on \
+             brokers that it can reach. Check that you can reach that broker from this machine, then run \
+             the command again"
         ))
     }
 
@@ -170,8 +170,8 @@ fn better_copy(copies: &BTreeMap<NodeId, CopyState>, survivor: NodeId) -> Option
             (*last > kept).then(|| format!("broker {node} has a more complete copy"))
         }
         CopyState::Unknown => Some(format!(
-            "broker {node} is still loading its copy of the partition, or hangs (if it hangs, stop that \
-             broker first)"
+            "broker {node} did not report the state of its copy (wait if the broker is still loading the \
+             copy, or stop the broker if it hangs)"
         )),
         CopyState::Unsupported => (kept == (0, 0)).then(|| format!("broker {node} still has a usable copy")),
         CopyState::Unusable => None,

@@ -209,7 +209,8 @@ impl ShareGroups {
             return Err(unsupported(upgrade_hint(SHARES_LEVEL, image.feature_level)));
         } else if image.topics.named(SHARES.name).is_some_and(|topic| !is_state_topic(topic)) {
             return Err(unsupported(format!(
-                "an ordinary topic has the name of the internal topic {}. Delete that topic",
+                "they need the name {} for an internal topic, but an ordinary topic has that name. Delete \
+                 the ordinary topic",
                 SHARES.name
             )));
         }

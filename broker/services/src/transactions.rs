@@ -123,8 +123,8 @@ impl TransactionCoordinators {
         }
         if image.topics.named(TRANSACTIONS.name).is_some_and(|topic| !is_state_topic(topic)) {
             return Err(NoCoordinator::Unsupported(format!(
-                "transactions are not available, because an ordinary topic has the name of the internal \
-                 topic {}: delete that topic",
+                "transactions are not available, because they need the name {} for an internal topic, but \
+                 an ordinary topic has that name. Delete the ordinary topic",
                 TRANSACTIONS.name
             )));
         }

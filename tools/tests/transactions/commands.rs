@@ -111,7 +111,7 @@ async fn operator_lists_describes_and_aborts_a_transaction() {
         let in_partition =
             format!("transaction abort --topic t --partition 0 --producer-id {}", listed[0]["producer_id"]);
         let refusal = broker.refused(&words(&in_partition), b"");
-        assert!(refusal.contains("its coordinator will end"), "{refusal}");
+        assert!(refusal.contains("coordinator still tracks that transaction"), "{refusal}");
         for line in [
             "transaction list".to_owned(),
             format!("transaction describe {ID}"),

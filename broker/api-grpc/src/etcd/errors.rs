@@ -54,8 +54,8 @@ pub(super) fn of_table(error: TableError) -> Status {
         ),
         TableError::TooManyOperations => invalid(
             "etcdserver: too many operations in txn request",
-            "the transaction is too large: split it. The limits are 128 comparisons, 128 operations per \
-             branch, and 1,024 in all, including nested transactions",
+            "the transaction is too large: split it. It may have 128 comparisons, and 128 operations in \
+             each branch. With nested transactions, the total may not exceed 1,024",
         ),
         TableError::DuplicateKey => invalid(
             "etcdserver: duplicate key given in txn request",
@@ -67,13 +67,13 @@ pub(super) fn of_table(error: TableError) -> Status {
         TableError::Compacted => (
             Code::OutOfRange,
             "etcdserver: mvcc: required revision has been compacted",
-            "the table no longer has the history of this revision: read the current keys, and continue from their \
-             revision",
+            "the table no longer has the history of the requested revision: read the keys again, and \
+             continue from the revision of that response",
         ),
         TableError::FutureRevision => (
             Code::OutOfRange,
             "etcdserver: mvcc: required revision is a future revision",
-            "the table has not reached this revision yet",
+            "the requested revision is higher than the table's current revision",
         ),
         TableError::QuotaExceeded => exhausted(
             NO_SPACE,
@@ -86,8 +86,8 @@ pub(super) fn of_table(error: TableError) -> Status {
         ),
         TableError::MemoryFull => exhausted(
             NO_SPACE,
-            "the write was rejected, because the tables on the leader's broker have used up their memory: delete keys, \
-             or raise --table-memory",
+            "the write was rejected, because the broker that leads the table has reached its memory limit \
+             for tables: delete keys, or raise --table-memory",
         ),
         TableError::LeaseNotFound => (
             Code::NotFound,
@@ -126,9 +126,7 @@ pub(crate) fn of_opening(name: &str, error: OpenError) -> Status {
         OpenError::NotATable => status(
             Code::FailedPrecondition,
             "etcdserver: not capable",
-            &format!(
-                "`{shown}` is an ordinary topic, or a table for another API: use another name for the table"
-            ),
+            &format!("the topic `{shown}` exists, but is not a table for this API: use another table name"),
         ),
         OpenError::Topic(TopicError::Unknown) => status(
             Code::NotFound,

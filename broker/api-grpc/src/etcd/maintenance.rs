@@ -107,7 +107,8 @@ impl Auth for EtcdService {
         let mut context = RequestContext::clone(&*context(&request)?);
         let connection = request.extensions().get::<ConnectionInfo>().filter(|it| it.identity.policy.sasl);
         let Some(ConnectionInfo { identity, .. }) = connection else {
-            let explanation = "this listener has no logins: connect without a user name and password";
+            let explanation =
+                "SASL is not enabled on this listener: connect without a user name and password";
             return Err(errors::status(
                 Code::FailedPrecondition,
                 "etcdserver: authentication is not enabled",

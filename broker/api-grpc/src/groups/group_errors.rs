@@ -98,8 +98,8 @@ pub(super) fn other_protocol(group: &str) -> Error {
     error(
         ErrorCode::GroupTypeMismatch,
         format!(
-            "group `{}` has, or just had, members that use Kafka's classic group protocol: stop those \
-             members first, or use another group",
+            "group `{}` uses Kafka's classic group protocol: stop its classic members and try again, or use \
+             another group",
             display_name(group)
         ),
     )

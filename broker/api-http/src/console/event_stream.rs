@@ -101,7 +101,7 @@ async fn refresh(view: ConsoleView, viewer: &Viewer, query: &mut ViewQuery) -> R
         .admission
         .admit_after_throttle(&mut context)
         .await
-        .map_err(|_| unavailable("the session is no longer authorized"))?;
+        .map_err(|_| unavailable("the broker no longer accepts this session's requests"))?;
     broker.admission.require_declared(&context, viewer.right, None)?;
     broker.admission.metered(&context, view(viewer, query)).await
 }

@@ -66,7 +66,7 @@ pub(super) async fn preview_reset(viewer: &Viewer, query: &ViewQuery) -> ViewRes
         return Err(not_found(if topics.is_empty() {
             "nothing can be reset, because the group has no committed offsets: choose a topic"
         } else if query.partition.is_none_or(has_partition) {
-            "nothing can be shifted, because the group has no committed offsets in the chosen partitions"
+            "no offsets can be shifted, because the group has no committed offsets in the chosen partitions"
         } else {
             "nothing can be reset, because the chosen partition does not exist"
         }));

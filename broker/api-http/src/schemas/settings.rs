@@ -114,7 +114,8 @@ pub(super) async fn set_config(
     if let Some((name, _)) = sent.others.iter().find(|(_, value)| !says_nothing(value)) {
         let text = match name.as_str() {
             "alias" => {
-                "subject aliases are not supported: register the schema under the other name too".to_owned()
+                "subject aliases are not supported: register the schema under both subject names instead"
+                    .to_owned()
             }
             name => format!(
                 "`{name}` cannot be set here: the supported settings are compatibility, compatibilityGroup, \

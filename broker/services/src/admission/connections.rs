@@ -153,7 +153,7 @@ impl ConnectionPermit {
             self.counts.refused.add(1);
             return Err(io::Error::new(
                 io::ErrorKind::QuotaExceeded,
-                "the listener has reached max-connections",
+                "the listener has reached its max-connections limit",
             ));
         }
         self.deferred = None;

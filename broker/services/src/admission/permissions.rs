@@ -190,7 +190,7 @@ impl Admission {
         self.record_denial(
             request,
             ("set-credential", &format!("user:{user}")),
-            format!("{user} is a super user: only a super user can change its password"),
+            format!("{user} is a super user: only a super user can change a super user's password"),
         )
     }
 

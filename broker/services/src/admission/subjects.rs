@@ -48,8 +48,8 @@ impl Admission {
         }
         let unnamed = |_| {
             Denial(format!(
-                "{} lacks the permission `describe` on the subjects that use this schema. It needs that \
-                 permission on at least one of them",
+                "{} lacks the permission `describe`, which is needed on at least one subject that uses this \
+                 schema",
                 request.principal
             ))
         };

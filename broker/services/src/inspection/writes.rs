@@ -83,11 +83,11 @@ impl Inspection {
         deleted.unwrap_or(Err(DeleteError::Busy)).map(|start| start.0).map_err(|why| match why {
             DeleteError::UnknownGroup | DeleteError::NotLeader { .. } => rejected(MOVED),
             DeleteError::OffsetOutOfRange { high_watermark, .. } => {
-                rejected(format!("the partition ends at offset {high_watermark}"))
+                rejected(format!("the partition ends at offset {high_watermark}, before offset {up_to}"))
             }
             DeleteError::CompactedOnly => rejected(
-                "the topic is only compacted (cleanup.policy=compact). Add `delete` to its \
-                 cleanup.policy first",
+                "the topic's cleanup.policy is `compact`, which does not allow deleting records. Change it \
+                 to `compact,delete` first",
             ),
             DeleteError::Busy | DeleteError::Stopping => rejected(BUSY),
             DeleteError::LeadershipLost { .. } | DeleteError::TimedOut => WriteFailure::Unknown,

@@ -192,7 +192,7 @@ impl<M: Machine> MachineDriver<M> {
                 restored,
                 records,
                 ?took,
-                "the {name} has loaded its state, and this broker now leads its partition"
+                "the {name} has loaded its state, and this broker now leads the partition"
             ),
             RuntimeEvent::Rewrites { batches } => tracing::info!(
                 partition,

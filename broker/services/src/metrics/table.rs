@@ -84,7 +84,7 @@ pub(crate) const METRICS: [MetricKey; 110] = [
         "raftline_audit_events_dropped",
         Counter,
         &[],
-        "Audit events written only to the broker's log because the queue was full.",
+        "Audit events written only to the broker's log because the audit topic's queue was full.",
     ),
     key(
         "raftline_feature_level",
@@ -338,8 +338,7 @@ pub(crate) const METRICS: [MetricKey; 110] = [
         "raftline_leadership_transfers",
         Counter,
         &[],
-        "Times that this broker started to transfer a leadership to another broker because a transfer was \
-         requested.",
+        "Requested leadership transfers that this broker started as the partition's leader.",
     ),
     key(
         "raftline_alarms",
@@ -381,9 +380,8 @@ pub(crate) const METRICS: [MetricKey; 110] = [
         "raftline_follower_probed",
         Gauge,
         &["partition", "peer"],
-        "1 while this broker searches for the last entry that a follower's log has in common with its own, \
-         so that replication can resume there. Reported for the ten most lagging partitions that this broker \
-         leads.",
+        "1 while this broker probes a follower's log to find the position where replication can resume. \
+         Reported for the ten most lagging partitions that this broker leads.",
     ),
     key(
         "raftline_follower_unanswered_seconds",
@@ -466,7 +464,7 @@ pub(crate) const METRICS: [MetricKey; 110] = [
         "Resident memory of the process, including memory-mapped pages of partition logs.",
     ),
     key("process_virtual_memory_bytes", Gauge, &[], "Virtual memory size of the process."),
-    key("process_cpu_seconds", Counter, &[], "Processor time of the process."),
+    key("process_cpu_seconds", Counter, &[], "CPU time used by the process."),
     key("process_start_time_seconds", Gauge, &[], "Start time of the process, in seconds since 1970."),
     key("process_open_fds", Gauge, &[], "Number of open file descriptors."),
     key("process_max_fds", Gauge, &[], "Maximum number of open file descriptors."),
@@ -475,15 +473,15 @@ pub(crate) const METRICS: [MetricKey; 110] = [
         "raftline_tables_memory_used_bytes",
         Gauge,
         &[],
-        "Estimated memory of all table replicas on this broker, with their history.",
+        "Estimated memory of all table replicas on this broker, including old revisions of keys.",
     ),
-    key("raftline_tables_memory_max_bytes", Gauge, &[], "The value of --table-memory."),
+    key("raftline_tables_memory_max_bytes", Gauge, &[], "Memory limit for tables (--table-memory)."),
     key(
         "raftline_table_bytes",
         Gauge,
         &["table"],
-        "Bytes that count against a table's quota. For a sharded Redis table, the value is for its \
-         largest region (partition) on this broker. Only the largest tables are reported, up to \
+        "Bytes that count against a table's quota. For a Redis table with several partitions, the value is \
+         for the largest partition on this broker. Only the largest tables are reported, up to \
          --metrics-series-max.",
     ),
     key(
@@ -516,7 +514,7 @@ pub(crate) const METRICS: [MetricKey; 110] = [
         "Members of a share group. The group's coordinator reports this and the other per-group metrics.",
     ),
     key("raftline_share_group_backlog_records", Gauge, &["group"], "Lag of a share group, in records."),
-    key("raftline_share_group_in_flight_records", Gauge, &["group"], "Records that consumers have locked."),
+    key("raftline_share_group_in_flight_records", Gauge, &["group"], "Acquired, unacknowledged records."),
     key(
         "raftline_share_group_delayed_records",
         Gauge,
@@ -568,8 +566,8 @@ pub(crate) const METRICS: [MetricKey; 110] = [
         "raftline_topic_oldest_transaction_age_seconds",
         Gauge,
         &["topic"],
-        "Longest time for which an open transaction has held back the last stable offset of a topic's \
-         partition that this broker leads. Topics without an open transaction are omitted.",
+        "Longest time for which an open transaction has held back a last stable offset, among the topic's \
+         partitions that this broker leads. Topics without an open transaction are omitted.",
     ),
 ];
 

@@ -49,7 +49,7 @@ fn cause(code: &str, detail: &str) -> String {
             format!("the writer lacks the field `{detail}`, and the reader has no default value for it")
         }
         "NAME_MISMATCH" => {
-            format!("the writer's type is named `{detail}`, but the reader's has no such name or alias")
+            format!("the writer's type is named `{detail}`, but the reader's type has no such name or alias")
         }
         "MESSAGE_REMOVED" => format!("the reader does not define the message `{detail}`"),
         "ONEOF_FIELD_REMOVED" => format!("the reader lacks the field `{detail}` of the writer's oneof"),

@@ -101,9 +101,10 @@ impl ShareGroups {
         self.partitions.append(writable, append, ReplySink::One(sender)).await.map_err(|_| not_leader())?;
         match reply.await.map(produced) {
             Ok(Ok(_)) => Ok(()),
-            Ok(Err(ProduceError::DiskFull { .. })) => {
-                Err(invalid(format!("the disk of a partition leader of topic {} is full", topic.name)))
-            }
+            Ok(Err(ProduceError::DiskFull { .. })) => Err(invalid(format!(
+                "the disk is full on a broker that leads a partition of topic {}",
+                topic.name
+            ))),
             Ok(Err(ProduceError::TooLarge { .. })) => Err(invalid(format!(
                 "a dead-letter record exceeds the max.message.bytes of topic {}: raise that config",
                 topic.name

@@ -68,8 +68,8 @@ impl ShareSession {
         let applied = self.queue(partition).and_then(|(handle, _)| {
             let mut state = handle.state.lock();
             let queue = state.queue.as_mut().ok_or_else(|| {
-                let why = "the consumer's locks ended when the partition's leader changed. Unfinished records will be \
-                     delivered again";
+                let why = "the acknowledgement was rejected, because the consumer lost its record locks \
+                     when the partition's leader changed. Unfinished records will be delivered again";
                 Failure::new(Code::InvalidRecordState, why)
             })?;
             queue.acknowledge(self.shares.links.clock.now(), self.holder, acknowledgements)?;

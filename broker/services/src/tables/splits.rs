@@ -92,8 +92,8 @@ impl Tables {
         let begun = match usage.middle_slot.and_then(|slot| u16::try_from(slot).ok()) {
             Some(slot) => self.begin_split(topic, slot, None).await.map_err(|refused| refused.text),
             None => {
-                Err("all keys of the region are in one hash slot. Use more distinct hash tags, or smaller \
-                     collections"
+                Err("all keys of the region are in one hash slot, and a slot cannot be divided. Spread the \
+                     keys over more hash tags, or store less data in each key"
                     .to_owned())
             }
         };
@@ -120,7 +120,7 @@ impl Tables {
             partition,
             slot,
             target = split.target.0,
-            "splitting a Redis table region: its hash slots from {slot} up move to a new partition"
+            "splitting a Redis table region: moving its hash slots {slot} and higher to a new partition"
         );
         let is_running = || {
             let current = self.redis_table(&table.topic.name, Some(&table)).ok();
