@@ -142,7 +142,7 @@ where
             Some(answer) = asked.join_next() => match answer {
                 Ok((Ok(reply), address)) => return Ok((reply, address)),
                 Ok((Err(reason), address)) => {
-                    tracing::debug!(address, reason, "the request to this broker failed");
+                    tracing::debug!(address, reason, "a request to a broker failed");
                     attempts.0.push(Attempt { address, reason });
                 }
                 // The task was aborted because the runtime is shutting down.

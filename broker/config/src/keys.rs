@@ -259,9 +259,9 @@ pub const KEYS: &[Key] = &[
             "rejoin-after-removal",
             "",
             "false",
-            "When started on the data directory of a removed broker, rename that directory and join with an \
-             empty one. With this option, a running broker that gets removed waits to be stopped instead of \
-             exiting",
+            "Let this broker rejoin after it is removed from the cluster. Once removed, it waits to be \
+             stopped instead of exiting. At its next start, it renames its old data directory and joins \
+             with an empty one",
         )
     },
     unset(
@@ -352,8 +352,8 @@ pub const KEYS: &[Key] = &[
         "group-consumer-migration-policy",
         "bidirectional|upgrade|downgrade|disabled",
         "bidirectional",
-        "Protocol changes allowed while a group has members: from the classic to the consumer protocol \
-         (upgrade), the reverse (downgrade), or both",
+        "Whether a consumer group with members may switch from the classic protocol to the KIP-848 protocol \
+         (upgrade), back (downgrade), both ways (bidirectional) or not at all (disabled)",
     ),
     one(
         "offsets-retention-minutes",
@@ -381,7 +381,7 @@ pub const KEYS: &[Key] = &[
         "broker-session-timeout-ms",
         "MS",
         "9000",
-        "How long Metadata responses to Kafka clients still list a broker after it goes down",
+        "How long a broker that is down stays in the broker list that Kafka clients receive",
     ),
     one(
         "election-timeout-min-ms",
@@ -421,8 +421,8 @@ pub const KEYS: &[Key] = &[
         "replace-voter-after-ms",
         "MS",
         "300000",
-        "How long a member of the metadata quorum may be down before the controller replaces it with another \
-         broker; 0 disables the replacement",
+        "How long a broker that votes on metadata changes may be down before the controller gives its vote \
+         to another broker; 0 disables the replacement",
     ),
     one(
         "drain-timeout-ms",

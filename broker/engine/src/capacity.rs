@@ -82,10 +82,10 @@ impl Connections {
         let total = wanted.grpc + wanted.kafka + wanted.http;
         if wanted != default && total > available {
             tracing::warn!(
-                "--max-connections allows {total} connections over all listeners, but the file descriptor \
-                 limit of {descriptors} allows only {available}. The broker may run out of descriptors. \
-                 Raise the descriptor limit (ulimit -n), or allow many connections only on the listener that \
-                 needs them (--max-connections LISTENER=N)"
+                "--max-connections allows {total} connections in total, but the limit of {descriptors} file \
+                 descriptors is enough for only {available} connections. The broker may run out of \
+                 descriptors. Raise the descriptor limit (ulimit -n), or allow many connections only on the \
+                 listener that needs them (--max-connections LISTENER=N)"
             );
         }
         let cap = |count: usize| count.min(available.max(CONNECTIONS_MIN));

@@ -420,8 +420,8 @@ fn log_space(space: DiskSpace) {
         DiskSpace::Low { free_bytes, reserve_bytes } => tracing::warn!(
             free_bytes,
             reserve_bytes,
-            "the disk is almost full (free space is below the reserve): this broker rejects new records, and \
-             other brokers take over as partition leaders. Delete files, or lower the topics' \
+            "the disk is almost full (free space is below --disk-reserve): this broker rejects new records, \
+             and other brokers take over as partition leaders. Delete files, or lower the topics' \
              retention.bytes"
         ),
     }

@@ -86,8 +86,9 @@ pub enum IdentityError {
     },
     /// The cluster's feature level is higher than this version supports.
     #[error(
-        "the data directory {} belongs to a cluster at feature level {found}, but this version supports \
-         levels only up to {known}: run a newer raftlined",
+        "the data directory {} belongs to a cluster that uses newer features than this version supports \
+         (the cluster is at feature level {found}, and this version supports up to {known}): run a newer \
+         raftlined",
         directory.display()
     )]
     NewerLevel {
@@ -121,7 +122,7 @@ pub enum IdentityError {
     /// restarts would raise the directory's start count until peers took it for the current one.
     #[error(
         "the data directory {} was rejected by the cluster earlier, so no broker may start on it. The \
-         rejection said: {message}",
+         cluster's reason: {message}",
         directory.display()
     )]
     OldCopy {
@@ -144,9 +145,9 @@ pub enum IdentityError {
     },
     /// Some of the directory's files were replaced in place by older versions.
     #[error(
-        "a part of the data directory {} is an old copy, so acknowledged data may be missing (the broker \
-         had saved {known} Raft state changes, but the directory holds only {found}). Restore the latest \
-         version of the whole directory",
+        "some files in the data directory {} are old copies, so acknowledged data may be missing (the \
+         broker had saved its Raft state {known} times, but these files record only {found} saves). Restore \
+         the latest version of the whole directory",
         directory.display()
     )]
     RolledBack {

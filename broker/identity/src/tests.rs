@@ -255,7 +255,7 @@ fn a_lower_record_count_than_saved_is_a_rollback() {
     drop(identity);
     let next = claim(directory.path()).unwrap();
     let text = next.save_shard_generations(vec![2], 811).unwrap_err().to_string();
-    assert!(text.contains("had saved 812 Raft state changes, but the directory holds only 811"), "{text}");
+    assert!(text.contains("saved its Raft state 812 times, but these files record only 811"), "{text}");
     next.save_shard_generations(vec![2], 812).unwrap();
 }
 

@@ -78,7 +78,7 @@ impl ClientIdentity {
             );
             self.peer != PeerProof::Missing
         } else if self.policy.needs_tls() && !self.has_tls {
-            self.refusal = Some("this listener needs TLS");
+            self.refusal = Some("this listener needs TLS, but the client connected without it");
             false
         } else {
             self.refusal.is_none() && !self.needs_login()

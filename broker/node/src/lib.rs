@@ -116,7 +116,9 @@ fn run_broker(config: Config, unread: &[String]) -> ExitCode {
             .transpose()
             .map_err(server::ServeError::Signals)?;
         let greet = dev_banner::banner_printer(&config);
-        notify_systemd(&[NotifyState::Status("starting: a new cluster waits for a majority of its brokers")]);
+        notify_systemd(&[NotifyState::Status(
+            "starting (in a new cluster, this lasts until a majority of the brokers is running)",
+        )]);
         let ready = |ready: &server::Ready| {
             greet(ready);
             notify_systemd(&[NotifyState::Ready, NotifyState::Status(&format!("serving at {}", ready.grpc))]);

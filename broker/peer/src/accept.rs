@@ -355,7 +355,8 @@ async fn receive(
                         if dropped.admit(&reason, service.clock.monotonic()) {
                             tracing::error!(
                                 partition = service.view.name_of(group), %reason,
-                                "replica closed: it is offline on this broker, because it received an entry that it cannot decode"
+                                "replica closed: this broker took its replica offline, because it cannot \
+                                 decode a log entry from another broker"
                             );
                         }
                         service.view.set_failed(group, reason.clone());
@@ -424,7 +425,7 @@ fn check_incarnations(service: &PeerService, remote: Remote, batch: &Batch) -> R
     let (from, to) = pair;
     let met = remote.incarnation;
     Err(format!(
-        "Raft messages are addressed from data directory id {from} to {to}, but this connection is from \
-         {met} to {ours}"
+        "the data directory ids in its Raft messages (sender {from}, receiver {to}) differ from those in \
+         the handshake (sender {met}, receiver {ours})"
     ))
 }

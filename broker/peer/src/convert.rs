@@ -56,8 +56,8 @@ pub(crate) enum Malformed {
          correct ({error})"
     )]
     NotUnderstood { group: GroupId, error: EntryError },
-    #[error("a message for Raft group {group} contains log entry {} of term {}, which belongs to Raft \
-        group {addressed}",
+    #[error("a message for Raft group {group} contains a log entry (index {}, term {}) that belongs to Raft \
+         group {addressed}",
         found.index, found.term)]
     Misdirected { group: GroupId, found: EntryId, addressed: GroupId },
     #[error(

@@ -98,8 +98,9 @@ impl Local {
         let (known, level) = (feature_level_max.max(1), self.identity.feature_level());
         (known < level).then(|| {
             format!(
-                "broker {node} supports feature levels up to {known}, but this cluster is at {level}: run a \
-                 newer raftlined on broker {node}"
+                "broker {node} is too old for the features that this cluster uses (it supports feature \
+                 levels up to {known}, but this cluster is at {level}): run a newer raftlined on broker \
+                 {node}"
             )
         })
     }
@@ -458,7 +459,8 @@ mod tests {
         one.identity.save_feature_level(2).unwrap();
         let refusal = one.check_hello(&hello).unwrap_err();
         assert_eq!(refusal.reason(), RefusalReason::ProtocolVersion);
-        let told = "broker 2 supports feature levels up to 1, but this cluster is at 2";
+        let told = "broker 2 is too old for the features that this cluster uses (it supports feature levels \
+                    up to 1, but this cluster is at 2)";
         assert!(refusal.message.contains(told), "{}", refusal.message);
         let welcome = Welcome { feature_level_max: 1, ..two.welcome(6) };
         assert!(one.check_welcome(NodeId(2), &welcome).unwrap_err().contains(told));

@@ -28,10 +28,10 @@ impl SharedPeers {
         }
         let reason = format!(
             "This broker started a second cluster named `{name}` by mistake. It is broker {node} of an \
-             existing cluster, but was started without its original data directory (id {expected}). \
-             Restore the original directory. If that directory is lost, run `raftline cluster replace \
-             {node}` against broker {other}. Then empty the current directory, and start this broker with \
-             --join and the address of broker {other}.",
+             existing cluster, but was started without its original data directory (id {expected}). Restore \
+             the original directory. If that directory is lost, run `raftline cluster replace {node}` \
+             against broker {other}, empty the current directory, and start this broker with --join and the \
+             address of broker {other}.",
             name = hello.cluster_name,
             other = hello.from_node,
         );

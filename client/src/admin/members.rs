@@ -171,7 +171,7 @@ impl Admin {
     /// There is no such broker, or the priority is out of range.
     pub async fn set_leader_priority(&self, node: NodeId, leader_priority: u32) -> Result<(), AdminError> {
         let request = api::PrioritizeBrokerRequest { node: node.0, leader_priority };
-        self.request("change a broker's priority", Recipient::Controller, |mut stub| async move {
+        self.request("change a broker's leader priority", Recipient::Controller, |mut stub| async move {
             stub.prioritize_broker(request).await
         })
         .await

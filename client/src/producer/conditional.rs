@@ -194,7 +194,7 @@ impl Producer {
 fn last_failure(error: AdminError) -> String {
     match error {
         AdminError::TimedOut { last_failure, .. } => last_failure,
-        other => format!("an attempt got no answer, and a later one failed ({other})"),
+        other => format!("the broker did not answer the append request, and a retry failed ({other})"),
     }
 }
 

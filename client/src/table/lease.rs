@@ -88,8 +88,9 @@ impl Table {
         let call = |session, request| async move {
             let (sent, (request, _open)) = (clock::monotonic(), open_stream(request));
             let mut replies = LeaseClient::new(session).lease_keep_alive(request).await?.into_inner();
-            let reply =
-                replies.message().await?.ok_or_else(|| Status::unavailable("the broker ended the call"))?;
+            let reply = replies.message().await?.ok_or_else(|| {
+                Status::unavailable("the broker closed the stream without confirming the lease renewal")
+            })?;
             Ok(Response::new((sent, reply.ttl)))
         };
         let (interval, message) = (ttl / 3, LeaseKeepAliveRequest { id: id.0 });

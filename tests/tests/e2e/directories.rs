@@ -126,7 +126,7 @@ async fn an_old_backup_copied_over_the_directory_is_rejected() {
     std::fs::rename(&right_note, &note).expect("it is there");
     // A rejected start must not change anything that would let the next one succeed.
     for _ in 0..2 {
-        let words = ["a part of the data directory", "is an old copy", "state changes"];
+        let words = ["some files in the data directory", "are old copies", "saved its Raft state"];
         assert_start_fails(&mut cluster, node, &words).await;
     }
 }

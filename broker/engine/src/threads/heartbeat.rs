@@ -296,8 +296,8 @@ fn log_own(before: &Condition, now: &Condition) {
         ([], _) => tracing::info!("all partition threads (shards) are making progress again"),
         (stuck, _) => tracing::error!(
             shards = ?stuck,
-            "shards are stalled: some of the threads that serve partitions, or their disk, have stopped \
-             responding. Other brokers take over as leaders of their partitions. Check the disk"
+            "some of this broker's partition threads (shards) are stalled. Other brokers take over as \
+             leaders of the affected partitions. Check the disk"
         ),
     }
     match (before.clock_off, now.clock_off) {
@@ -305,7 +305,7 @@ fn log_own(before: &Condition, now: &Condition) {
             "time-based retention is paused: this broker's wall clock jumped, or differs from the other \
              brokers' by more than a minute. Correct the clock. Retention resumes after the clocks have \
              agreed for a minute. In a cluster of fewer than three brokers, you must also run `raftline \
-             cluster trust-clock NODE`"
+             cluster trust-clock` with this broker's id"
         ),
         (true, false) => tracing::info!(
             "this broker's wall clock is trusted again, so time-based retention \

@@ -145,8 +145,8 @@ impl<S: PeerSender> ShardThread<S> {
             tracing::warn!(
                 shard,
                 ?took,
-                "a partition thread (shard) was slow to process events: it was short of CPU time, or its disk is \
-                 slow"
+                "a thread that serves partitions (a shard) was slow, which delays their requests. Check the \
+                 CPU load and the disk"
             );
         }
     }

@@ -62,10 +62,10 @@ pub enum ServeError {
     /// The data directory is from the first release, and a peer's address is not configured, so the broker cannot check
     /// whether that peer still runs the first release.
     #[error(
-        "Not started, and the data directory is unchanged: the first release of Raftline wrote the \
-         directory. This broker must check that broker {node} no longer runs that release, but --peer has \
-         no address for broker {node}. To upgrade, stop all brokers, then start all of them with this \
-         version and their previous --peer options"
+        "Not started, and the data directory is unchanged: --peer has no address for broker {node}. The \
+         data directory comes from the first release of Raftline, so this broker must first check that \
+         broker {node} no longer runs that release. To upgrade, stop all brokers, then start all of them \
+         with this version and their previous --peer options"
     )]
     UnnamedOldPeer { node: NodeId },
     /// The cluster rejected this node.

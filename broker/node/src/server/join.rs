@@ -77,8 +77,8 @@ async fn find_former_cluster(
             check_node_id_is_free(identity, &members.brokers)?;
             if members.joined.is_some() {
                 tracing::info!(
-                    "this broker's previous data directory was declared lost: joining the cluster again \
-                     with the new one"
+                    "joining the cluster again with a new data directory: the cluster no longer uses this \
+                     broker's previous directory"
                 );
                 return Ok(Some(members));
             }
@@ -177,7 +177,7 @@ impl Registrant<'_> {
                     }
                     Ok(Err(refused)) => return Err(ServeError::Rejected(refused.text)),
                     Err(error) => {
-                        tracing::debug!(address, %error, "this broker is not registered yet: retrying")
+                        tracing::debug!(address, %error, "failed to register this broker with the controller: retrying")
                     }
                 }
             }
@@ -219,8 +219,9 @@ async fn fetch_members(config: &Config, identity: &Identity, peers: &Peers) -> R
                     check_node_id_is_free(identity, &members.brokers)?;
                     if members.feature_level > FEATURE_LEVEL_MAX {
                         let text = format!(
-                            "the cluster is at feature level {}, but this broker supports only levels up \
-                             to {FEATURE_LEVEL_MAX}: run a newer raftlined",
+                            "the cluster uses newer features than this broker supports (the cluster is at \
+                             feature level {}, and this broker supports up to {FEATURE_LEVEL_MAX}): run a \
+                             newer raftlined",
                             members.feature_level
                         );
                         return Err(ServeError::Rejected(text));

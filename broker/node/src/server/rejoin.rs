@@ -22,8 +22,8 @@ pub(super) fn claim_or_replace(config: &mut Config) -> Result<Identity, ServeErr
     }
     rename(&config.data_dir).map_err(|error| {
         io(
-            "failed to rename the data directory of the removed broker. --rejoin-after-removal needs a \
-             --data-dir that is not a mount point, in a directory that the broker can write to",
+            "cannot rejoin after removal: failed to rename the old data directory (--data-dir must not be a \
+             mount point, and its parent directory must be writable)",
             error,
         )
     })?;

@@ -261,8 +261,10 @@ fn values(old: &[Value], new: &[Value], comparison: &mut JsonComparison<'_, '_>)
     let is_narrowed = new.iter().all(|value| was.contains(value));
     let code = if is_narrowed { "ENUM_ARRAY_NARROWED" } else { "ENUM_ARRAY_CHANGED" };
     let first: String = first.to_string().chars().take(100).collect();
-    let about =
-        format!("the reader's enum lacks {} of the writer's values, including {first}", missing.len());
+    let about = match missing.len() {
+        1 => format!("the reader's enum lacks the value {first}"),
+        count => format!("the reader's enum lacks {count} values, such as {first}"),
+    };
     Ok(vec![comparison.incompatibility_at("enum", code, about)])
 }
 

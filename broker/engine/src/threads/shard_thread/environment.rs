@@ -257,7 +257,12 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
 
     fn alarm(&mut self, group: GroupId, alarm: ShardAlarm) {
         let partition = self.links.view.name_of(group);
-        tracing::error!(partition, "alarm: {alarm}");
+        if matches!(alarm, ShardAlarm::RecordIgnored { .. }) {
+            // The reason may mention a topic's partition, whereas the field names the log that holds the change.
+            tracing::error!(partition, "alarm: while applying the metadata log, {alarm}");
+        } else {
+            tracing::error!(partition, "alarm: {alarm}");
+        }
         self.links.view.note_alarm(group, &alarm);
     }
 
@@ -266,7 +271,7 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
         tracing::error!(
             partition,
             reason,
-            "replica closed: it is offline on this broker because its storage failed"
+            "replica closed: this broker took its replica offline after a storage error"
         );
         self.links.view.set_failed(group, reason.to_owned());
     }
