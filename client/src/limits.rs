@@ -105,6 +105,10 @@ pub(crate) const HOLD_PAUSE: Duration = Duration::from_millis(20);
 /// The largest response of a table that the client decodes: the brokers' limit of 64 MiB, plus a margin for framing.
 pub(crate) const TABLE_RESPONSE_BYTES_MAX: usize = 65 << 20;
 
+/// The time that must remain before the deadline for a table write to be retried. An eighth of the request timeout
+/// suffices if that is less.
+pub(crate) const TABLE_RETRY_TIME_MIN: Duration = Duration::from_secs(1);
+
 /// How long a table handle uses the address of the table's leader before it looks the leader up again.
 pub(crate) const TABLE_LEADER_CACHE_TIME: Duration = Duration::from_secs(30);
 

@@ -5,7 +5,7 @@ use crate::clock;
 use crate::cluster::{Backoff, time_left};
 use crate::connection::{LOGIN_EXPIRED, LOGIN_INTERRUPTED, Purpose, describe_status};
 use crate::error::{ErrorCode, Refusal};
-use crate::limits::TABLE_RESPONSE_BYTES_MAX;
+use crate::limits::{TABLE_RESPONSE_BYTES_MAX, TABLE_RETRY_TIME_MIN};
 use crate::session::Session;
 use raftline_proto::etcdserverpb::kv_client::KvClient;
 use raftline_proto::{ERROR_DETAIL_HEADER, TABLE_HEADER};
@@ -92,7 +92,14 @@ impl Table {
                     last_failure,
                 });
             }
-            tokio::time::sleep_until(deadline.min(clock::monotonic() + backoff.next_delay())).await;
+            let next_attempt = clock::monotonic() + backoff.next_delay();
+            // A write that the deadline cuts off has an unknown outcome, whereas so far it has certainly failed.
+            if resend == Resend::IfNotExecuted
+                && next_attempt + TABLE_RETRY_TIME_MIN.min(waited / 8) > deadline
+            {
+                break;
+            }
+            tokio::time::sleep_until(deadline.min(next_attempt)).await;
         }
         Err(TableError::TimedOut { table: self.name.to_string(), action, waited, last_failure })
     }
