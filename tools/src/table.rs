@@ -32,7 +32,7 @@ pub enum TableCommand {
     /// List tables.
     #[command(visible_alias = "ls")]
     List,
-    /// Show a table's size and replicas, and its revision (etcd) or regions (Redis).
+    /// Show a table's size and replicas. For a Redis table, also show the hash slots of each partition.
     Describe {
         /// Table name.
         table: String,
@@ -53,7 +53,7 @@ pub enum TableCommand {
         raftline table delete settings limits/upload\n  \
         raftline table delete settings --prefix limits/")]
     Delete(writes::DeleteKeysArgs),
-    /// Print keys and values in order, as they were at one revision.
+    /// Print keys and values, sorted by key. For an etcd table, the output is a consistent snapshot.
     #[command(after_help = "Examples:\n  \
         raftline table scan settings --prefix limits/\n  \
         raftline table scan settings --from a --until n --reverse --limit 10")]
@@ -82,16 +82,16 @@ pub struct CreateTableArgs {
     /// Create a Redis table that is divided into regions (ranges of hash slots). Clients see it as a Redis Cluster.
     #[arg(long)]
     sharded: bool,
-    /// Initial number of regions of a sharded table.
+    /// Initial number of regions (ranges of hash slots) of a sharded table.
     #[arg(long, value_name = "N", default_value_t = 1, requires = "sharded", value_parser = clap::value_parser!(u32).range(1..=128))]
     regions: u32,
-    /// Size above which a region of a sharded table splits automatically [default: 256MiB].
+    /// Size above which a region (a range of hash slots) automatically splits in two [default: 256MiB].
     #[arg(long, value_name = "SIZE", requires = "sharded", value_parser = parse_size)]
     region_size: Option<u64>,
     /// Replication factor [default: the cluster's].
     #[arg(long, short, value_name = "R", value_parser = clap::value_parser!(u32).range(1..))]
     replication: Option<u32>,
-    /// Maximum size of the table, or of each region if it is sharded. Every replica holds its data in memory
+    /// Maximum size of the table. For a sharded table, the limit applies to each of its partitions. Every replica holds its data in memory
     /// [default: 1GiB].
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     quota: Option<u64>,
@@ -120,7 +120,10 @@ pub async fn run(common: &GlobalOptions, command: TableCommand) -> anyhow::Resul
         // A write ends by its request's timeout, whose error says whether the write may have taken effect.
         TableCommand::Put(mut args) => {
             let value = args.take_value().await?;
-            either(writes::put(common, &args, value.clone()), redis_keys::put(common, &args, value)).await
+            let is_large = args.may_need_redis(&value);
+            let etcd = writes::put(common, &args, value.clone());
+            let redis = redis_keys::put(common, &args, value);
+            if is_large { either(redis, etcd).await } else { either(etcd, redis).await }
         }
         TableCommand::Delete(args) => {
             either(writes::delete(common, args.clone()), redis_keys::delete(common, args)).await
@@ -135,15 +138,15 @@ pub async fn run(common: &GlobalOptions, command: TableCommand) -> anyhow::Resul
     }
 }
 
-/// Runs the form of a command for etcd tables, and then the form for Redis tables if the table is not of the first kind.
+/// Runs the form of a command for one kind of table (etcd or Redis), and then the other form if the kind was wrong.
 fn either(
-    etcd: impl Future<Output = anyhow::Result<()>>,
-    redis: impl Future<Output = anyhow::Result<()>>,
+    first: impl Future<Output = anyhow::Result<()>>,
+    second: impl Future<Output = anyhow::Result<()>>,
 ) -> impl Future<Output = anyhow::Result<()>> {
-    let (etcd, redis) = (Box::pin(etcd), Box::pin(redis));
+    let (first, second) = (Box::pin(first), Box::pin(second));
     async move {
-        match etcd.await {
-            Err(error) if matches!(error.downcast_ref(), Some(TableError::NotATable { .. })) => redis.await,
+        match first.await {
+            Err(error) if matches!(error.downcast_ref(), Some(TableError::NotATable { .. })) => second.await,
             result => result,
         }
     }

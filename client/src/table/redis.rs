@@ -75,6 +75,26 @@ impl RedisTable {
         &self,
         commands: &[C],
     ) -> Result<Vec<RedisReply>, TableError> {
+        self.send(commands, Resend::IfNotExecuted).await
+    }
+
+    /// Executes commands that can safely run twice, such as reads. Unlike [`RedisTable::execute`], it sends them again
+    /// if a broker fails before it replies.
+    ///
+    /// # Errors
+    /// [`TableError::TimedOut`] if no broker replies within the request timeout.
+    pub async fn execute_idempotent<C: AsRef<[A]>, A: AsRef<[u8]>>(
+        &self,
+        commands: &[C],
+    ) -> Result<Vec<RedisReply>, TableError> {
+        self.send(commands, Resend::Always).await
+    }
+
+    async fn send<C: AsRef<[A]>, A: AsRef<[u8]>>(
+        &self,
+        commands: &[C],
+        resend: Resend,
+    ) -> Result<Vec<RedisReply>, TableError> {
         let (count, action) = (commands.len(), "execute Redis commands");
         let commands = commands
             .iter()
@@ -83,7 +103,7 @@ impl RedisTable {
             .concat()
             .into();
         let call = |session, request| async move { stub(session).execute_commands(request).await };
-        let reply = self.0.request(action, Resend::IfNotExecuted, ExecuteRequest { commands }, call).await?;
+        let reply = self.0.request(action, resend, ExecuteRequest { commands }, call).await?;
         decode_replies(&reply.replies).filter(|replies| replies.len() == count).ok_or_else(|| {
             let last_failure = "the broker's reply is malformed".to_owned();
             TableError::OutcomeUnknown { table: self.name().to_owned(), action, last_failure }

@@ -24,9 +24,9 @@ pub struct GetArgs {
     /// The key to read.
     #[arg(value_parser = key_parser())]
     pub(super) key: Bytes,
-    /// Read from one replica, even if no majority is available. The value may be stale.
+    /// Read from one replica, even if no majority is available. The value may be stale. For etcd tables only.
     #[arg(long)]
-    serializable: bool,
+    pub(super) serializable: bool,
 }
 
 /// The options of `raftline table scan`.
@@ -48,9 +48,9 @@ pub struct ScanArgs {
     /// Read the table as it was at this revision [default: the latest].
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     pub(super) revision: Option<u64>,
-    /// Read from one replica, even if no majority is available. The values may be stale.
+    /// Read from one replica, even if no majority is available. The values may be stale. For etcd tables only.
     #[arg(long)]
-    serializable: bool,
+    pub(super) serializable: bool,
 }
 
 /// The options of `raftline table watch`.

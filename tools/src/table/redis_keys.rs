@@ -16,6 +16,7 @@ use std::os::unix::ffi::OsStrExt as _;
 
 pub(super) async fn get(common: &GlobalOptions, args: GetArgs) -> anyhow::Result<()> {
     let table = common.client().await?.redis_table(&args.table);
+    reject_if(args.serializable, &table, NO_STALE_READS).await?;
     match read_entries(&table, &[args.key.to_vec()], true).await?.pop() {
         Some(RedisEntry { value: Some(value), document, .. }) => print_value(common, &value, &document),
         Some(RedisEntry { key, kind, .. }) => {
@@ -55,8 +56,9 @@ pub(super) async fn delete(common: &GlobalOptions, args: DeleteKeysArgs) -> anyh
 
 pub(super) async fn scan(common: &GlobalOptions, args: ScanArgs) -> anyhow::Result<()> {
     let table = common.client().await?.redis_table(&args.table);
+    reject_if(args.revision.is_some(), &table, NO_REVISIONS).await?;
+    reject_if(args.serializable, &table, NO_STALE_READS).await?;
     let mut keys = selected_keys(&table, &args.selection).await?;
-    ensure!(args.revision.is_none(), NO_REVISIONS);
     if args.reverse {
         keys.reverse();
     }
@@ -73,6 +75,17 @@ pub(super) async fn scan(common: &GlobalOptions, args: ScanArgs) -> anyhow::Resu
 }
 
 pub(super) const NO_REVISIONS: &str = "a Redis table has no revisions: leave out --revision";
+const NO_STALE_READS: &str =
+    "reading a Redis table always needs a majority of its replicas: leave out --serializable";
+
+/// Fails with `message` if an option for etcd tables was given. If `table` is not a Redis table, reports that instead.
+async fn reject_if(is_given: bool, table: &RedisTable, message: &'static str) -> anyhow::Result<()> {
+    if is_given {
+        table.status().await?;
+        bail!(message);
+    }
+    Ok(())
+}
 
 struct RedisEntry {
     key: Vec<u8>,
@@ -91,7 +104,7 @@ async fn read_entries(
     let names: &[&[u8]] = if has_values { &[b"TYPE", b"MGET"] } else { &[b"TYPE"] };
     let commands: Vec<_> =
         keys.iter().flat_map(|key| names.iter().map(move |name| vec![*name, key])).collect();
-    let replies = execute(table, &commands).await?;
+    let replies = read(table, &commands).await?;
     let entry = |(key, replies): (&Vec<u8>, &[RedisReply])| {
         let RedisReply::Status(kind) = replies[0].clone() else { return None };
         let value = replies.get(1).and_then(|reply| strings(reply).pop());
@@ -110,7 +123,7 @@ async fn selected_keys(table: &RedisTable, selection: &KeySelection) -> anyhow::
     }
     let (mut keys, mut cursor) = (BTreeSet::new(), b"0".to_vec());
     loop {
-        let replies = execute(table, &[vec![b"SCAN", &cursor, b"COUNT", b"5000"]]).await?;
+        let replies = read(table, &[vec![b"SCAN", &cursor, b"COUNT", b"5000"]]).await?;
         let [RedisReply::Array(page)] = &replies[..] else { bail!(UNEXPECTED) };
         let [RedisReply::Bytes(next), found] = &page[..] else { bail!(UNEXPECTED) };
         keys.extend(strings(found).into_iter().filter(|key| selection.contains(key)));
@@ -123,7 +136,15 @@ async fn selected_keys(table: &RedisTable, selection: &KeySelection) -> anyhow::
 
 /// Executes commands, and fails with the first error reply.
 async fn execute(table: &RedisTable, commands: &[Vec<&[u8]>]) -> anyhow::Result<Vec<RedisReply>> {
-    let replies = table.execute(commands).await?;
+    without_errors(table, table.execute(commands).await?)
+}
+
+/// Executes commands that only read, with retries, and fails with the first error reply.
+async fn read(table: &RedisTable, commands: &[Vec<&[u8]>]) -> anyhow::Result<Vec<RedisReply>> {
+    without_errors(table, table.execute_idempotent(commands).await?)
+}
+
+fn without_errors(table: &RedisTable, replies: Vec<RedisReply>) -> anyhow::Result<Vec<RedisReply>> {
     for reply in &replies {
         if let RedisReply::Error(text) = reply {
             bail!("a Redis command on table `{}` failed: {}", table.name(), printable(text));

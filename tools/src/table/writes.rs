@@ -8,6 +8,7 @@ use anyhow::{Context as _, bail, ensure};
 use bytes::Bytes;
 use clap::{ArgGroup, Args};
 use raftline_client::{Compare, KeyRange, Operation, OperationResult, Relation, Revision, Txn, TxnOutcome};
+use raftline_proto::resp::request::COMMAND_BYTES_MAX;
 use serde_json::json;
 use std::ffi::OsString;
 use std::io::{self, IsTerminal as _, Read as _};
@@ -88,6 +89,13 @@ impl PutArgs {
         }
     }
 
+    /// Returns whether to try this write on a Redis table first. etcd's API rejects a large request before it looks at
+    /// the table's kind.
+    pub(super) fn may_need_redis(&self, value: &[u8]) -> bool {
+        // The margin leaves space for the key and the condition.
+        self.fence.fence.is_none() && value.len() > ETCD_REQUEST_BYTES_MAX / 2
+    }
+
     /// Explains why a conditional write changed nothing.
     pub(super) fn unmet_condition(&self) -> String {
         let cause =
@@ -100,6 +108,7 @@ impl PutArgs {
 }
 
 pub(super) async fn put(common: &GlobalOptions, args: &PutArgs, value: Vec<u8>) -> anyhow::Result<()> {
+    ensure!(value.len() <= ETCD_REQUEST_BYTES_MAX, VALUE_TOO_LARGE);
     let PutArgs { table, key, if_absent, if_value, fence, .. } = args.clone();
     let mut txn = Txn::new().then(Operation::put(&key, value));
     if if_absent {
@@ -139,13 +148,8 @@ fn read_value() -> anyhow::Result<Vec<u8>> {
         output::note("Type the value, and end it with Ctrl-D.");
     }
     let mut value = Vec::new();
-    let read =
-        io::stdin().take(REQUEST_BYTES_MAX + 1).read_to_end(&mut value).context("cannot read stdin")?;
-    ensure!(
-        read as u64 <= REQUEST_BYTES_MAX,
-        "nothing was changed: the value exceeds the limit of {}. Split it over several keys",
-        output::bytes(REQUEST_BYTES_MAX)
-    );
+    io::stdin().take(COMMAND_BYTES_MAX as u64 + 1).read_to_end(&mut value).context("cannot read stdin")?;
+    ensure!(value.len() <= COMMAND_BYTES_MAX, VALUE_TOO_LARGE);
     Ok(value)
 }
 
@@ -153,9 +157,12 @@ fn parse_fence(text: &str) -> Result<(String, Revision), String> {
     // The token 0 would match a missing key.
     match text.rsplit_once('=').map(|(key, token)| (key, token.parse())) {
         Some((key, Ok(token @ 1..))) if !key.is_empty() => Ok((key.to_owned(), Revision(token))),
-        _ => Err("expected a lock's key and fencing token, for example backup/1f3a=42".into()),
+        _ => Err("expected KEY=TOKEN: a lock's key and its fencing token, such as backup/1f3a=42".into()),
     }
 }
 
-/// The brokers' limit on one request to a table.
-const REQUEST_BYTES_MAX: u64 = 3 << 19;
+/// The brokers' limit on one request to an etcd table.
+const ETCD_REQUEST_BYTES_MAX: usize = 3 << 19;
+
+const VALUE_TOO_LARGE: &str = "nothing was changed: the value is too large. The limit is 1.5 MiB in an etcd table, \
+    and 8 MiB in a Redis table. Split the value over several keys";

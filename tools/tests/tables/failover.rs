@@ -68,6 +68,42 @@ async fn only_a_write_that_was_sent_has_an_unknown_outcome() {
 }
 
 #[tokio::test]
+async fn a_write_without_a_leader_has_certainly_failed() {
+    let mut three = ThreeBrokers::start(1);
+    // With such short pauses, a retry could start just before the deadline.
+    let pause = Duration::from_micros(100);
+    let config =
+        ClientConfig::default().request_timeout(Duration::from_secs(7)).backoff_min(pause).backoff_max(pause);
+    three.text(&["table", "create", "kv", "--replication", "3"]);
+    three.text(&["table", "put", "kv", "a", "1"]);
+    three.kill(2);
+    three.kill(3);
+    let table = Client::connect([&three.addresses[0]], config).await.unwrap().table("kv");
+    // During this read, the remaining broker notices that the majority is gone.
+    table.get("a").await.unwrap_err();
+    for write in futures_util::future::join_all((0..8).map(|_| table.put("a", "2"))).await {
+        assert!(matches!(write, Err(TableError::TimedOut { .. })), "{write:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_redis_read_has_no_unknown_outcome() {
+    let (broker, client, _) = start().await;
+    client.admin().create_table(&NewTable::new("r").kind(TableKind::Redis)).await.unwrap();
+    let config = ClientConfig::default().request_timeout(Duration::from_secs(3));
+    let table = Client::connect([&broker.address], config).await.unwrap().redis_table("r");
+    table.execute(&[["INCR", "a"]]).await.unwrap();
+    assert_eq!(table.execute_idempotent(&[["EXISTS", "a"]]).await.unwrap(), [RedisReply::Integer(1)]);
+    broker.pause();
+    let (write, read) = tokio::join!(
+        in_time(table.execute(&[["INCR", "a"]])),
+        in_time(table.execute_idempotent(&[["GET", "a"]]))
+    );
+    assert!(matches!(write, Err(TableError::OutcomeUnknown { .. })), "{write:?}");
+    assert!(matches!(read, Err(TableError::TimedOut { .. })), "{read:?}");
+}
+
+#[tokio::test]
 async fn tables_work_with_a_login_and_across_a_restart() {
     let (mut broker, _, table) = start().await;
     table.put("a", "1").await.unwrap();

@@ -104,6 +104,13 @@ fn the_table_commands_work_for_both_kinds_of_redis_table() {
             refused("get @ c").contains("has no key")
                 && refused("scan @ --revision 1").contains("no revisions")
         );
+        for read in ["get @ b --serializable", "scan @ --serializable"] {
+            assert!(refused(read).contains("leave out --serializable"));
+        }
+        let large = vec![b'x'; 2 << 20];
+        broker.ok(&words(&line("put @ b")), &large);
+        assert!(broker.ok(&words(&line("get @ b")), b"") == large);
+        assert!(broker.refused(&words(&line("put @ b")), &vec![0; 9 << 20]).contains("8 MiB"));
         assert_eq!(broker.json(&words(&line("describe @")), b"")["keys"], 3);
         assert_eq!(
             [run("delete @ --prefix a/"), run("delete @ --all")],
