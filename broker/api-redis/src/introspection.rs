@@ -106,7 +106,7 @@ pub(crate) fn config(session: &Session, args: &[&[u8]], out: &mut ReplyWriter) -
             {
                 let name = shown(name);
                 return Err(format!(
-                    "ERR CONFIG SET failed, because '{name}' cannot be changed. Configure the table with `raftline topic alter`"
+                    "ERR CONFIG SET failed, because '{name}' cannot be changed in Raftline. For the limits of this database, see `raftline table create --help`"
                 ));
             }
             out.ok();

@@ -176,7 +176,7 @@ impl AuditLog {
             Outcome::Unauthenticated => "a client failed to authenticate",
             _ => "a request was refused",
         };
-        tracing::warn!(%event, "{summary}. Repeats of this audit event are rate-limited");
+        tracing::warn!(%event, "{summary} (`left_out` counts earlier rejections that were not logged)");
         self.enqueue(event, outcome);
     }
 

@@ -132,9 +132,9 @@ impl RecoveryCheck {
             None => better_copy(&copies, survivor)?,
         };
         Some(format!(
-            "{topic}/{index} was not recovered, because {reason}. The command considers only the copies on \
-             brokers that it can reach. Check that you can reach that broker from this machine, then run \
-             the command again"
+            "{topic}/{index} was not recovered, because {reason}. The command planned the recovery without \
+             that broker's copy, so the recovery could lose records. Check that you can reach that broker from \
+             this machine, then run the command again to make a new plan"
         ))
     }
 

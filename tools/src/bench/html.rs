@@ -17,7 +17,7 @@ pub fn render(bench: &str, settings: &Value, figures: &str, measured: &BenchResu
             &percentiles.map(|(rank, us)| (format!("p{rank}"), ms(us))).collect::<Vec<_>>(),
         ),
         curve("Records acknowledged per second", &over_time(&|span| span.records_per_second)),
-        curve("p99 acknowledgement latency, ms, by scheduled send time", &over_time(&|span| ms(span.p99_us))),
+        curve("p99 acknowledgement latency over time, ms", &over_time(&|span| ms(span.p99_us))),
     ];
     let settings = serde_json::to_string_pretty(settings).unwrap_or_default();
     format!(

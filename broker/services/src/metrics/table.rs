@@ -504,7 +504,7 @@ pub(crate) const METRICS: [MetricKey; 110] = [
         "raftline_table_waiting_watches",
         Gauge,
         &["table"],
-        "etcd watches that are waiting for a change in this broker's replica of the table.",
+        "Watches of etcd clients that are waiting on this broker for a key to change.",
     ),
     key("raftline_share_groups", Gauge, &[], "Share groups that this broker coordinates."),
     key(
