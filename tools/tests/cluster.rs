@@ -118,7 +118,9 @@ fn topics_are_created_altered_and_deleted() {
     );
     let beyond = (level + 1).to_string();
     assert!(
-        broker.refused(&["cluster", "upgrade", "finalize", "--to", &beyond], b"").contains("run a newer")
+        broker
+            .refused(&["cluster", "upgrade", "finalize", "--to", &beyond], b"")
+            .contains("Upgrade raftlined")
     );
 }
 

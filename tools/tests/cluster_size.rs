@@ -38,7 +38,7 @@ fn add_drain_and_replication_changes_move_replicas() {
         assert!(second.text(&["cluster", "snapshot"], b"").contains("Took a snapshot"));
     }
     let third = Broker::join(&second, 3);
-    assert!(third.text(&["cluster", "drain", "2"], b"").contains("broker 2 has no replicas"));
+    assert!(third.text(&["cluster", "drain", "2"], b"").contains("broker 2 has no partition replicas"));
     assert_eq!(held(&third), [6, 0, 6]);
     assert!(third.text(&["cluster", "cancel", "2"], b"").contains("No replicas are moving"));
     let mut read: Vec<u32> = third

@@ -53,7 +53,7 @@ fn a_disk_with_an_only_copy_is_replaced_once_the_loss_is_accepted() {
     three.kill(3);
     std::fs::remove_dir_all(three.data_dir(3)).expect("removed");
     let accept = ["cluster", "replace", "3", "--accept-loss", "--no-wait"];
-    let refused = until_said("the majority of double/", || three.typing(&accept, "accept data loss"));
+    let refused = until_said("too few replicas of double/", || three.typing(&accept, "accept data loss"));
     assert!(!refused.contains("To continue, type"), "it asks in vain: {refused}");
     until_said("Deleted topic", || three.text(&["topic", "delete", "double"]));
     until_said("nothing was moved: single/", || three.text(&["cluster", "drain", "3"]));
@@ -95,7 +95,7 @@ fn drain_waits_for_replicas_that_are_already_moving() {
     let mut three = ThreeBrokers::start(1);
     three.write("t", "1\n");
     three.join(4, 1);
-    until_said("broker 4 gets", || three.text(&["cluster", "uncordon", "4"]));
+    until_said("broker 4 is uncordoned", || three.text(&["cluster", "uncordon", "4"]));
     three.until_healthy();
     // A frozen broker still counts as alive for a moment, but copies nothing.
     let pid = Pid::from_child(three.brokers[3].as_ref().expect("it runs"));
@@ -418,7 +418,7 @@ fn disk_with_the_last_copy_beside_a_witness_cannot_be_replaced() {
 fn broker_with_stale_metadata_does_not_allow_replacing_a_needed_disk() {
     let mut three = ThreeBrokers::start(1);
     three.join(4, 1);
-    until_said("broker 4 gets", || three.text(&["cluster", "uncordon", "4"]));
+    until_said("broker 4 is uncordoned", || three.text(&["cluster", "uncordon", "4"]));
     three.run(&["cluster", "cordon", "3"]);
     three.run(&["topic", "delete", "t"]);
     until_said("deleted: true", || format!("deleted: {}", !three.data_dir(3).join("groups/1").exists()));

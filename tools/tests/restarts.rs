@@ -192,7 +192,7 @@ fn founder_that_lost_its_votes_finds_its_peers_through_join() {
         if cluster.brokers.len() == 3 {
             // The next broker to restart then has this one as its only remembered peer.
             cluster.join(4, 1);
-            until_said("broker 4 gets", || cluster.text(&["cluster", "uncordon", "4"]));
+            until_said("broker 4 is uncordoned", || cluster.text(&["cluster", "uncordon", "4"]));
             cluster.until_healthy();
         }
     }
@@ -238,7 +238,7 @@ fn former_leader_without_a_majority_is_not_reported_as_leader() {
     for loses_votes in [false, true] {
         let mut cluster = ThreeBrokers::start(1);
         cluster.join(4, 1);
-        until_said("broker 4 gets", || cluster.text(&["cluster", "uncordon", "4"]));
+        until_said("broker 4 is uncordoned", || cluster.text(&["cluster", "uncordon", "4"]));
         until_said(" now", || cluster.text(&["partition", "move", "t/0", "--replicas", "3,4"]));
         until_said("led by broker 3", || cluster.text(&["partition", "transfer", "t/0", "--to", "3"]));
         cluster.write("t", "1\n");

@@ -14,7 +14,7 @@ fn tables_are_created_listed_and_described() {
     assert!(broker.refused(&words("table create kv"), b"").contains("exists"));
     assert_eq!(broker.json(&words("table create kv --if-not-exists"), b"")["created"], false);
     broker.ok(&words("topic create plain"), b"");
-    assert!(broker.refused(&words("table create plain --if-not-exists"), b"").contains("not a table"));
+    assert!(broker.refused(&words("table create plain --if-not-exists"), b"").contains("an ordinary topic"));
 
     broker.ok(&words("table put kv a 1"), b"");
     let listed = broker.text(&words("table list"), b"");
