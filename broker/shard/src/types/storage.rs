@@ -178,12 +178,12 @@ impl fmt::Display for ShardAlarm {
             ),
             Self::RecordIgnored { entry, reason } if *reason == Self::NEWER_FEATURE_LEVEL => write!(
                 formatter,
-                "this broker skipped a metadata change (log entry {} of term {}), because {reason}",
+                "this broker skipped a metadata change in log entry {} of term {}, because {reason}",
                 entry.index, entry.term
             ),
             Self::RecordIgnored { entry, reason } => write!(
                 formatter,
-                "all brokers skipped an invalid metadata change (log entry {} of term {}), because \
+                "all brokers skipped an invalid metadata change in log entry {} of term {}, because \
                  {reason}. This is a bug in Raftline: keep the log files for a bug report",
                 entry.index, entry.term
             ),
