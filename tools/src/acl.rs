@@ -21,6 +21,7 @@ pub enum AclCommand {
     /// List ACLs, optionally for one user or resource.
     #[command(visible_alias = "ls")]
     List {
+        /// Show only the ACLs of this user.
         #[arg(long, value_parser = principal)]
         user: Option<String>,
         /// TYPE:NAME or cluster. Matching prefix and wildcard ACLs are listed too.
@@ -31,8 +32,10 @@ pub enum AclCommand {
     Delete(AclArgs),
     /// Check a user's permission and show the deciding rule (exit code 10 if denied).
     Test {
+        /// The user name.
         #[arg(value_parser = principal)]
         user: String,
+        /// The operation to test, such as read, write or describe.
         operation: Operation,
         /// topic:NAME, group:NAME, transactional-id:NAME or cluster.
         #[arg(value_parser = resource)]

@@ -218,6 +218,18 @@ mod tests {
     }
 
     #[test]
+    fn every_visible_argument_has_help() {
+        let mut commands = vec![Cli::command()];
+        let mut missing = Vec::new();
+        while let Some(command) = commands.pop() {
+            let bare = command.get_arguments().filter(|it| !it.is_hide_set() && it.get_help().is_none());
+            missing.extend(bare.map(|argument| format!("{} {}", command.get_name(), argument.get_id())));
+            commands.extend(command.get_subcommands().cloned());
+        }
+        assert_eq!(missing, Vec::<String>::new());
+    }
+
+    #[test]
     fn every_list_command_is_also_called_ls() {
         for command in Cli::command().get_subcommands().filter(|it| it.find_subcommand("list").is_some()) {
             assert_eq!(command.find_subcommand("ls").map(clap::Command::get_name), Some("list"), "{command}");

@@ -19,25 +19,38 @@ use std::path::PathBuf;
 #[derive(Debug, Subcommand)]
 pub enum ContextCommand {
     /// Save --brokers and the security flags under a name. The first context becomes current.
-    Create { name: String },
+    Create {
+        /// A name for the context.
+        name: String,
+    },
     /// Change the flags that are saved in a context.
     Set {
+        /// The name of the context.
         name: String,
         /// Remove this flag, named without its dashes. May be repeated.
         #[arg(long, value_name = "FLAG", value_parser = savable())]
         unset: Vec<String>,
     },
     /// Select the current context. --brokers, RAFTLINE_BROKERS and --context override it.
-    Use { name: String },
+    Use {
+        /// The name of the context.
+        name: String,
+    },
     /// Deselect the current context.
     Unset,
     /// List contexts.
     #[command(visible_alias = "ls")]
     List,
-    /// Show the flags of a context [default: the current one].
-    Describe { name: Option<String> },
+    /// Show the flags of a context.
+    Describe {
+        /// The name of the context [default: the current context].
+        name: Option<String>,
+    },
     /// Delete a context, but not the files that it refers to.
-    Delete { name: String },
+    Delete {
+        /// The name of the context.
+        name: String,
+    },
 }
 
 /// The flag values that a saved connection profile (a context) holds, by flag name.

@@ -28,6 +28,7 @@ pub enum ExplainCommand {
     },
     /// Explain why a consumer group lags and whether it is catching up.
     Lag {
+        /// The consumer group id.
         group: String,
         /// Seconds to observe the group. Must exceed its commit interval.
         #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = crate::units::whole_seconds(1..=3600))]
@@ -35,6 +36,7 @@ pub enum ExplainCommand {
     },
     /// Explain a topic's produce latency.
     Latency {
+        /// The topic whose produce latency to explain.
         topic: String,
         /// Seconds to observe the producers.
         #[arg(long, value_name = "SECONDS", default_value_t = 3, value_parser = crate::units::whole_seconds(1..=3600))]

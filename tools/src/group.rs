@@ -25,11 +25,17 @@ pub enum GroupCommand {
     #[command(visible_alias = "ls")]
     List(ListArgs),
     /// Show a group's members, offsets and lag.
-    Describe { group: String },
+    Describe {
+        /// The consumer group id.
+        group: String,
+    },
     /// Reset the offsets of a group that has no members.
     Reset(offsets::ResetArgs),
     /// Print a group's offsets as lines of TOPIC,PARTITION,OFFSET, as kafka-consumer-groups does.
-    Export { group: String },
+    Export {
+        /// The consumer group id.
+        group: String,
+    },
     /// Import exported offsets into a group that has no members.
     Import(offsets::ImportArgs),
     /// Delete an empty group and its offsets, or only its offsets for one topic.
@@ -54,6 +60,7 @@ const STATES: [&str; 7] =
 /// The options of `raftline group delete`.
 #[derive(Debug, Args)]
 pub struct DeleteArgs {
+    /// The consumer group id.
     group: String,
     /// Delete only the offsets for this topic, and keep the group.
     #[arg(long, value_name = "TOPIC")]

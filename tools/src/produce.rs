@@ -32,6 +32,7 @@ use tokio::sync::mpsc;
 /// The options of `raftline produce`.
 #[derive(Debug, Args)]
 pub struct ProduceArgs {
+    /// The topic to write to.
     topic: String,
     #[command(flatten)]
     input: input::InputArgs,

@@ -23,6 +23,7 @@ use std::path::{Path, PathBuf};
 pub enum SchemaCommand {
     /// Register a new version of a subject. Topic T normally uses the subject T-value.
     Register {
+        /// The subject, such as `orders-value`.
         subject: String,
         #[command(flatten)]
         schema: SchemaArgs,
@@ -41,7 +42,10 @@ pub enum SchemaCommand {
         deleted: bool,
     },
     /// Show a subject's versions, compatibility level and latest schema.
-    Describe { subject: String },
+    Describe {
+        /// The subject, such as `orders-value`.
+        subject: String,
+    },
     /// Print a stored schema.
     #[command(disable_version_flag = true)]
     Get {
@@ -58,6 +62,7 @@ pub enum SchemaCommand {
     /// Check a schema's compatibility with a subject (exit code 0 if compatible, 1 if not).
     #[command(disable_version_flag = true)]
     Check {
+        /// The subject, such as `orders-value`.
         subject: String,
         #[command(flatten)]
         schema: SchemaArgs,
@@ -68,6 +73,7 @@ pub enum SchemaCommand {
     /// Soft-delete versions. Records written with them remain readable.
     #[command(disable_version_flag = true)]
     Delete {
+        /// The subject, such as `orders-value`.
         subject: String,
         /// This version [default: all].
         #[arg(long, short, value_name = "VERSION", value_parser = clap::value_parser!(u32).range(1..))]

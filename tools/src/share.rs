@@ -24,19 +24,26 @@ pub enum ShareCommand {
     #[command(visible_alias = "ls")]
     List,
     /// Show a share group's members, and its backlog in each partition.
-    Describe { group: String },
+    Describe {
+        /// The share group id.
+        group: String,
+    },
     /// Reset the start offsets of an empty share group. This discards its delivery counts, its delivery delays, and the
     /// records that still wait to be written to its dead-letter topic.
     Reset(ShareResetArgs),
     /// Delete an empty share group, or only its progress in one topic. The group's configs remain.
     Delete {
+        /// The share group id.
         group: String,
         /// Delete only the progress in this topic, and keep the group.
         #[arg(long, value_name = "TOPIC")]
         topic: Option<String>,
     },
     /// Show a share group's configs and their meaning. The group need not exist.
-    Configs { group: String },
+    Configs {
+        /// The share group id.
+        group: String,
+    },
     /// Change a share group's configs. The group need not exist.
     Alter(configs::ShareAlterArgs),
 }
@@ -44,6 +51,7 @@ pub enum ShareCommand {
 /// The options of `raftline share reset`.
 #[derive(Debug, Args)]
 pub struct ShareResetArgs {
+    /// The share group id.
     group: String,
     /// Topic in which to reset the group. May be repeated.
     #[arg(long, value_name = "TOPIC", value_delimiter = ',', required_unless_present = "all_topics")]

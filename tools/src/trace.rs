@@ -21,6 +21,7 @@ pub enum TraceCommand {
     ///
     /// Consumers read the record like any other, and one that expects a schema fails on it. It has the header `raftline-trace`.
     Produce {
+        /// The topic to write the record to.
         topic: String,
         /// Target partition [default: by key, otherwise 0].
         #[arg(long, short, value_name = "P")]

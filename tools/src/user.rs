@@ -32,14 +32,21 @@ pub enum UserCommand {
     #[command(visible_alias = "ls")]
     List,
     /// Show a user's SASL mechanisms.
-    Describe { name: String },
+    Describe {
+        /// The user name.
+        name: String,
+    },
     /// Delete a user. Its ACLs and quotas remain, and its connections last until reauthentication.
-    Delete { name: String },
+    Delete {
+        /// The user name.
+        name: String,
+    },
 }
 
 /// A user's name, and the source of its password.
 #[derive(Debug, Args)]
 pub struct PasswordArgs {
+    /// The user name.
     name: String,
     /// Read the password from the first line of stdin instead of generating one.
     #[arg(long)]

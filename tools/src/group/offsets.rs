@@ -43,6 +43,7 @@ pub struct ImportArgs {
 
 #[derive(Debug, Args)]
 struct OffsetChange {
+    /// The consumer group id.
     group: String,
     /// Show what would change, and change nothing.
     #[arg(long)]

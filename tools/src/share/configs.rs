@@ -17,6 +17,7 @@ use std::io::{self, IsTerminal as _};
 /// The options of `raftline share alter`.
 #[derive(Debug, Args)]
 pub struct ShareAlterArgs {
+    /// The share group id.
     group: String,
     /// Set a config; durations accept units, such as 30s. May be repeated. See `raftline share configs`.
     #[arg(long = "config", short, value_name = "NAME=VALUE", value_parser = parse_config)]
