@@ -438,7 +438,7 @@ impl Admin {
                 format!("topic `{topic}` has no partition {partition}: it has {known}, numbered from 0")
             }
             None => {
-                format!("topic `{topic}` does not exist: create it first (`raftline topic create {topic}`)")
+                format!("topic `{topic}` does not exist: check the name with `raftline topic list`")
             }
         };
         Err(Refusal { code: ErrorCode::UnknownTopicOrPartition, message }.into())

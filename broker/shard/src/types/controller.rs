@@ -424,7 +424,7 @@ impl fmt::Display for ControllerError {
             Self::TopicExists { name } => write!(formatter, "topic `{}` already exists", DisplayName(name)),
             Self::UnknownTopic { name } => write!(
                 formatter,
-                "topic `{}` does not exist: create it, or check its spelling with `raftline topic list`",
+                "topic `{}` does not exist: check the name with `raftline topic list`",
                 DisplayName(name)
             ),
             Self::UnknownPartition { name, index, partitions } => write!(
