@@ -357,7 +357,7 @@ impl Admin {
     {
         let deadline = clock::monotonic() + waited;
         let mut backoff = Backoff::new(&self.cluster.config);
-        let mut last_failure = "no broker was available".to_owned();
+        let mut last_failure = "none, because the timeout expired before the request was sent".to_owned();
         let mut hint = if let Recipient::Coordinator(known) = whom { known.lock().take() } else { None };
         let mut was_refused = false;
         let mut silent: Option<String> = None;

@@ -177,8 +177,8 @@ impl Cluster {
 pub(crate) const NO_TOPIC: &str = "!";
 
 /// The failure reason for a partition whose leader no broker knows.
-pub(crate) const NO_LEADER: &str = "no leader is known, probably because most of the partition's replicas \
-    are down or offline after a storage error. Run `raftline cluster health` to find out which";
+pub(crate) const NO_LEADER: &str = "no leader is known. Run `raftline cluster health` to see whether the \
+    partition's replicas are down";
 
 /// Merges a metadata response into the cached metadata. A lagging broker may report an old leader, so the higher term
 /// wins.

@@ -146,10 +146,15 @@ pub(crate) fn broker_stub(session: Session) -> Stub {
 }
 
 /// The message for a call that a broker rejected unexecuted, because it no longer accepts the SCRAM ticket.
-pub(crate) const LOGIN_EXPIRED: &str = "the broker requires a new login";
+pub(crate) const LOGIN_EXPIRED: &str = "the broker no longer accepted this client's login, usually because \
+    it restarted. The client logs in again by itself, so try again";
 
 /// The message for a call that was never sent, because the SCRAM exchange before it did not finish.
-pub(crate) const LOGIN_INTERRUPTED: &str = "the login was interrupted";
+pub(crate) const LOGIN_INTERRUPTED: &str = "the broker ended the SCRAM login before it was complete. Try \
+    again, and check that the broker is running";
+
+/// The failure reason for a streaming call that the broker ended without an error.
+pub(crate) const BROKER_DISCONNECTED: &str = "the broker disconnected, possibly because it is shutting down";
 
 /// The prefix of an authentication failure's message. Retrying such a failure does not help.
 pub(crate) const NOT_AUTHENTICATED: &str = "not authenticated: ";

@@ -72,7 +72,7 @@ pub enum ConnectError {
     #[error("{tried}")]
     NotAuthenticated { tried: Attempts },
     /// The brokers are running, but the addresses are not their gRPC listeners.
-    #[error("the given addresses are not gRPC listeners ({tried}): use each broker's gRPC address")]
+    #[error("{}", wrong_ports(tried))]
     WrongPort {
         /// The brokers that were tried. Each reason names the correct port.
         tried: Attempts,
@@ -93,7 +93,7 @@ pub enum SendError {
         topic: String,
     },
     /// The topic cannot be used.
-    #[error("topic `{topic}` cannot be used: {refusal}")]
+    #[error("the record was not sent{}: {refusal}", to_topic(topic, refusal))]
     Refused {
         /// The requested topic.
         topic: String,
@@ -164,7 +164,7 @@ impl fmt::Display for Outcome {
 #[non_exhaustive]
 pub enum DeliveryError {
     /// The broker rejected the record with an error that is not retriable.
-    #[error("topic `{topic}` partition {partition} refused the record, so it was not stored: {refusal}")]
+    #[error("the record was not stored in topic `{topic}` partition {partition}. Cause: {refusal}")]
     Refused {
         topic: String,
         partition: PartitionIndex,
@@ -173,9 +173,11 @@ pub enum DeliveryError {
     },
     /// The delivery timeout expired.
     #[error(
-        "no acknowledgement from topic `{topic}` partition {partition} within {}; {outcome}. Last attempt: \
-         {last_failure}",
-        format_duration(*waited)
+        "no acknowledgement from topic `{topic}` partition {partition} within {}; {outcome}{}. Last \
+         attempt: {}",
+        format_duration(*waited),
+        if *outcome == Outcome::Unknown { ", so resending could duplicate it" } else { "" },
+        cause_only(last_failure)
     )]
     TimedOut {
         topic: String,
@@ -190,7 +192,8 @@ pub enum DeliveryError {
     /// An attempt got no response, and a retry could duplicate the record.
     #[error(
         "the record was sent to topic `{topic}` partition {partition}, but whether the record was stored is \
-         unknown. Sending it again could store it twice. Cause: {last_failure}"
+         unknown. Sending it again could store it twice. Cause: {}",
+        cause_only(last_failure)
     )]
     OutcomeUnknown {
         topic: String,
@@ -243,7 +246,8 @@ pub enum ConsumeError {
     },
     /// No broker knows the partition.
     #[error(
-        "topic `{topic}` partition {partition} does not exist (retried for {}): create it first",
+        "topic `{topic}` partition {partition} does not exist (retried for {}). Check the topic's name and \
+         partition count with `raftline topic list`",
         format_duration(*waited)
     )]
     UnknownPartition {
@@ -310,7 +314,10 @@ pub enum GroupConsumeError {
         last_failure: String,
     },
     /// The offsets to resume from could not be fetched. The next call retries.
-    #[error("cannot determine the offsets of group `{group}`: {error}")]
+    #[error(
+        "the consumer of group `{group}` cannot resume reading yet. Call `next` to retry. Cause: \
+        {error}"
+    )]
     Offsets {
         group: String,
         /// The error from the lookup.
@@ -354,9 +361,10 @@ pub enum AdminError {
     Refused(#[from] Refusal),
     /// The request did not complete before the timeout.
     #[error(
-        "the request to {question} timed out after {}{}. Last attempt: {last_failure}",
+        "the request to {question} timed out after {}{}. Last attempt: {}",
         format_duration(*waited),
-        if *may_be_done { ", but the change may have been made anyway" } else { "" }
+        if *may_be_done { ", but the change may have been made anyway" } else { "" },
+        cause_only(last_failure)
     )]
     TimedOut {
         /// A description of the request.
@@ -394,4 +402,25 @@ impl AdminError {
             Self::TimedOut { .. } | Self::NodeSilent { .. } | Self::UnknownNode { .. } => None,
         }
     }
+}
+
+/// Removes the last sentence of a broker's error if it only says that the outcome is unknown. The client's own
+/// messages state that already, with advice that suits the call.
+pub(crate) fn cause_only(failure: &str) -> &str {
+    failure.split_once(". The outcome is unknown").map_or(failure, |(cause, _)| cause)
+}
+
+/// Names the topic, unless the broker's error already does.
+fn to_topic(topic: &str, refusal: &Refusal) -> String {
+    let quoted = format!("`{topic}`");
+    if refusal.message.contains(&quoted) { String::new() } else { format!(" to topic {quoted}") }
+}
+
+/// Explains each connection to a Kafka port, with the gRPC address that the broker suggested.
+fn wrong_ports(tried: &Attempts) -> String {
+    let each = tried.0.iter().map(|Attempt { address, reason }| {
+        let grpc = reason.rsplit_once(": use ").map_or("the broker's gRPC port", |(_, port)| port);
+        format!("{address} is a Kafka port, but this client uses gRPC. Connect to {grpc}")
+    });
+    each.collect::<Vec<_>>().join(". ")
 }

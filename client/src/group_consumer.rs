@@ -248,8 +248,9 @@ impl GroupConsumer {
                 return Ok(None);
             }
             if let Err(error) = self.finish_rebalance().await {
-                tracing::warn!(group = self.group, %error, "this consumer gave up partitions in a rebalance, but \
-                     failed to commit their offsets. Their next owner will read the uncommitted records again");
+                tracing::warn!(group = self.group, %error, "this consumer gave up partitions in a \
+                    rebalance, but their offset commit was not confirmed. Their next owner may read some \
+                    records again.");
             }
             self.apply_update().await?;
             if self.rebalance.is_some() {

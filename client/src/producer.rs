@@ -13,7 +13,7 @@ mod stalls;
 mod stream;
 mod ticket;
 
-pub(crate) use batch::OpenBatch;
+pub(crate) use batch::{OpenBatch, record_bytes_max};
 pub use conditional::AppendError;
 pub use ticket::Ticket;
 

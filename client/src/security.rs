@@ -233,8 +233,8 @@ fn sensitive(scheme: &str, secret: &str) -> Result<HeaderValue, Status> {
 fn explain_tls_error(error: io::Error) -> io::Error {
     match error.kind() {
         _ if raftline_security::tls::is_plaintext_listener(&error) => io::Error::other(
-            "the broker does not answer in TLS: either its listener is plaintext, or the broker has reached its \
-             connection limit for this host",
+            "the broker does not answer in TLS. If its listener is plaintext, connect without TLS. If it \
+             does use TLS, this host has reached its connection limit",
         ),
         io::ErrorKind::InvalidData => io::Error::other(format!("{NOT_AUTHENTICATED}TLS: {error}")),
         _ => error,

@@ -177,7 +177,11 @@ impl Drop for Transaction<'_> {
         if let Some(mut session) = self.session.take().filter(|session| session.is_open()) {
             self.runtime.spawn(async move {
                 if let Err(error) = session.abort().await {
-                    tracing::debug!(%error, "failed to abort a transaction that was dropped without a commit; the next `begin` reports the error");
+                    tracing::debug!(
+                        %error,
+                        "the abort of a dropped transaction was not confirmed. The next `begin` tries it \
+                         again."
+                    );
                 }
             });
         }

@@ -36,7 +36,7 @@ fn client_at_the_wrong_port_is_shown_both_ports() {
         .expect("the binary runs");
     let said = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(1), "{said}");
-    assert!(said.contains("came to Kafka's port") && said.contains(&kafka) && said.contains(&grpc), "{said}");
+    assert!(said.contains("is a Kafka port") && said.contains(&kafka) && said.contains(&grpc), "{said}");
     assert!(!said.contains("is the cluster up"), "it is, and answered: {said}");
     closed_after(&kafka, b"GET / HTTP/1.1\r\n\r\n");
 
@@ -44,7 +44,7 @@ fn client_at_the_wrong_port_is_shown_both_ports() {
     let log = broker.log();
     let lines = |what: &str| log.lines().filter(|line| line.contains(what)).collect::<Vec<_>>();
     let at_grpc = lines("a Kafka client connected to the gRPC port");
-    let at_kafka = lines("a gRPC client came to Kafka's port");
+    let at_kafka = lines("a gRPC client connected to the Kafka port");
     for (lines, text) in [(&at_grpc, "at the gRPC port"), (&at_kafka, "at Kafka's port")] {
         assert_eq!(lines.len(), 1, "one line for those {text}: {log}");
         assert!(lines[0].contains(&grpc) && lines[0].contains(&kafka) && lines[0].contains("WARN"), "{log}");

@@ -87,9 +87,12 @@ pub(crate) async fn test_acl(
     request: pb::TestAclRequest,
 ) -> Result<pb::TestAclReply, Error> {
     let operation = Operation::from_code(request.operation).filter(|operation| *operation != Operation::All);
-    let (operation, resource_type) = operation
-        .zip(ResourceType::from_code(request.resource_type))
-        .ok_or_else(|| invalid("the request must name one operation and one resource type"))?;
+    let operation = operation.ok_or_else(|| {
+        invalid("`operation` must be one specific operation, such as READ. It cannot be unset, ANY or ALL")
+    })?;
+    let resource_type = ResourceType::from_code(request.resource_type).ok_or_else(|| {
+        invalid("`resource_type` must be one specific type, such as TOPIC. It cannot be unset or ANY")
+    })?;
     let address = (!request.host.is_empty())
         .then(|| request.host.parse())
         .transpose()

@@ -1,6 +1,6 @@
 //! DeleteRecords: deletes the oldest records of a partition on every replica.
 
-use super::errors::{self, PartitionName};
+use super::errors::{self, OUTCOME_UNKNOWN, PartitionName};
 use super::{Broker, find_topic, hosted_group};
 use crate::limits;
 use raftline_proto::api::{DeleteRecordsReply, DeleteRecordsRequest, Error, ErrorCode};
@@ -45,8 +45,8 @@ fn refusal(place: PartitionName<'_>, why: &DeleteError) -> Error {
         DeleteError::LeadershipLost { .. } | DeleteError::TimedOut => errors::error(
             ErrorCode::TimedOut,
             format!(
-                "the records in {place} may or may not be deleted, because a majority of the replicas did not \
-                 confirm the deletion: try again"
+                "a majority of the replicas of {place} did not confirm the deletion. {OUTCOME_UNKNOWN}: \
+                 try again"
             ),
         ),
         DeleteError::Busy => errors::busy(),

@@ -12,6 +12,10 @@ use raftline_services::request::RequestContext;
 use raftline_shard::types::{ControllerError, DisplayName, FetchError, ProduceError};
 use std::fmt;
 
+/// Starts the last sentence of an error after which a change may have taken effect. The Rust client states that in
+/// its own words, so it cuts the message at this text.
+pub(crate) const OUTCOME_UNKNOWN: &str = "The outcome is unknown";
+
 /// A topic name and partition index from a request. Displays as `topic/partition`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PartitionName<'a> {
@@ -83,7 +87,11 @@ pub(crate) fn login_status(found: LoginError) -> tonic::Status {
 /// Returns the error that ends a stream whose login has expired. The request had no effect, and clients retry after a
 /// new login.
 pub(crate) fn login_expired() -> Error {
-    error(ErrorCode::Busy, "the authentication of this stream has expired: open a new stream")
+    error(
+        ErrorCode::Busy,
+        "the request was not processed, because this stream's login has expired. Log in again, and retry \
+         on a new stream. The code BUSY only means that a retry is safe",
+    )
 }
 
 /// Builds an error that has only a code and a message.
@@ -140,7 +148,7 @@ pub(crate) fn not_leader(what: impl fmt::Display, leader: Option<NodeId>) -> Err
         Some(leader) => {
             format!("{what} is led by broker {leader}, not by this broker: send the request to the leader")
         }
-        None => format!("this broker knows of no leader for {what}: try again in a moment"),
+        None => format!("{what} has no known leader at the moment. Try again shortly"),
     };
     let leader_node = leader.map(|node| node.0);
     Error { leader_node, ..error(ErrorCode::NotLeader, message) }
@@ -166,7 +174,10 @@ pub(crate) fn denied(context: &RequestContext) -> Error {
 pub(crate) fn unexpected(found: &impl fmt::Debug) -> Error {
     error(
         ErrorCode::StorageError,
-        format!("internal error: the partition returned an unexpected response: {found:?}"),
+        format!(
+            "internal error: the broker could not complete the request. Please report it with \
+            `raftline debug bundle`. Detail for developers: {found:?}"
+        ),
     )
 }
 
@@ -185,9 +196,9 @@ pub(crate) fn produce(place: PartitionName<'_>, found: &ProduceError) -> Error {
         ProduceError::NotLeader { leader, .. } => not_leader(place, *leader),
         ProduceError::LeadershipLost { leader } => {
             let message = format!(
-                "this broker lost the leadership of {place} before a majority of the replicas confirmed the \
-                 batch, so the batch may or may not have been written: an idempotent producer can send it \
-                 again"
+                "the leader of {place} lost its leadership before a majority of the replicas confirmed the \
+                 batch. {OUTCOME_UNKNOWN}: only an idempotent producer can resend the batch without \
+                 risking duplicates"
             );
             let leader_node = leader.map(|node| node.0);
             Error { leader_node, ..error(ErrorCode::LeadershipLost, message) }
@@ -195,8 +206,8 @@ pub(crate) fn produce(place: PartitionName<'_>, found: &ProduceError) -> Error {
         ProduceError::TimedOut => error(
             ErrorCode::TimedOut,
             format!(
-                "no majority of the replicas of {place} answered in time, so the batch may or may not have \
-                 been written: an idempotent producer can send it again"
+                "no majority of the replicas of {place} answered in time. {OUTCOME_UNKNOWN}: only an \
+                 idempotent producer can resend the batch without risking duplicates"
             ),
         ),
         ProduceError::Busy | ProduceError::Unverified => busy(),
@@ -207,9 +218,9 @@ pub(crate) fn produce(place: PartitionName<'_>, found: &ProduceError) -> Error {
         ProduceError::DiskFull { free_bytes, reserve_bytes } => error(
             ErrorCode::DiskFull,
             format!(
-                "the batch for {place} was rejected, because the leader's disk is almost full: it has \
-                 {free_bytes} bytes free and keeps {reserve_bytes} in reserve. Free disk space (lower \
-                 retention, delete topics or grow the disk), then try again"
+                "the leader's disk is almost full ({free_bytes} bytes free, {reserve_bytes} must stay \
+                 free), so {place} accepts no writes. Free disk space, for example by lowering retention, \
+                 then try again"
             ),
         ),
         ProduceError::TooLarge { batch_bytes, bytes_max } => error(
@@ -219,12 +230,19 @@ pub(crate) fn produce(place: PartitionName<'_>, found: &ProduceError) -> Error {
                  batches, or raise the topic's max.message.bytes"
             ),
         ),
+        ProduceError::OutOfOrderSequence { expected, found } if found > expected => error(
+            ErrorCode::OutOfOrderSequence,
+            format!(
+                "the batch is out of order: {place} expected sequence {expected} of this producer and got \
+                 {found}. Send the missing batches first, or continue with a new producer id"
+            ),
+        ),
         ProduceError::OutOfOrderSequence { expected, found } => error(
             ErrorCode::OutOfOrderSequence,
             format!(
                 "the batch is out of order: {place} expected sequence {expected} of this producer and got \
-                 {found}. Either an earlier batch is missing, or this is a retry of a batch older than the \
-                 producer's last five batches"
+                 {found}. If this is a retry, the batch is probably stored already: only the last five \
+                 batches can be retried"
             ),
         ),
         ProduceError::ProducerFenced { current, found } => error(
@@ -270,13 +288,19 @@ pub(crate) fn fetch(place: PartitionName<'_>, found: &FetchError) -> Error {
         FetchError::UnknownTerm { asked, term } => error(
             ErrorCode::InvalidRequest,
             format!(
-                "the request names leader epoch {asked}, but {place} has only reached leader epoch (Raft term) {term}"
+                "the request names leader epoch {asked}, but this broker knows {place} only up to epoch \
+                 {term}. The broker may be behind, or the topic was recreated. Refresh the metadata and \
+                 try again"
             ),
         ),
         FetchError::Busy => busy(),
-        FetchError::Storage(reason) => {
-            error(ErrorCode::StorageError, format!("{place} cannot be read on this broker: {reason}"))
-        }
+        FetchError::Storage(reason) => error(
+            ErrorCode::StorageError,
+            format!(
+                "{place} cannot be read on this broker: {reason}. Check the broker's disk, and run \
+                 `raftline cluster health`"
+            ),
+        ),
     }
 }
 

@@ -279,7 +279,10 @@ fn next_offset(place: PartitionName<'_>, batches: &FetchedBatches) -> Result<Opt
     let header = BatchHeader::decode(last).map_err(|found| {
         errors::error(
             ErrorCode::StorageError,
-            format!("{place} contains a batch that cannot be decoded: {found}"),
+            format!(
+                "the last batch that this fetch read from {place} is corrupt on this broker. Check the \
+                 broker's disk, and run `raftline cluster health`. Detail: {found}"
+            ),
         )
     })?;
     Ok(Some(header.next_offset()))

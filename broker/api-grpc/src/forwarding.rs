@@ -18,7 +18,7 @@ use raftline_proto::peer::{
 use raftline_services::audit::{self, changes};
 use raftline_services::broker::Broker;
 use raftline_services::inquiry::OTHER_VERSION;
-use raftline_shard::controller::{feature_levels, snapshots};
+use raftline_shard::controller::snapshots;
 use raftline_shard::image::MetadataImage;
 use raftline_shard::limits::MOVES_LEVEL;
 use raftline_shard::types::{ControllerCommand, ControllerReply};
@@ -182,8 +182,12 @@ impl Forwarding for ForwardingService {
             ));
         }
         if image.feature_level < MOVES_LEVEL {
-            let why = feature_levels::upgrade_hint(MOVES_LEVEL, image.feature_level);
-            return Err(Status::failed_precondition(format!("brokers cannot join yet: {why}")));
+            return Err(Status::failed_precondition(format!(
+                "brokers cannot join until the cluster's upgrade is finalized. Upgrade all brokers, then \
+                 run `raftline cluster upgrade finalize` to raise the feature level from {} to at least \
+                 {MOVES_LEVEL}",
+                image.feature_level
+            )));
         }
         let node = NodeId(node);
         let is_new = !image.brokers.contains_key(&node)
@@ -200,14 +204,15 @@ impl Forwarding for ForwardingService {
             Ok(ControllerReply::Admitted(joined)) => joined,
             Ok(_) => {
                 return Err(Status::internal(
-                    "internal error: the controller's response does not match the request",
+                    "internal error: the controller sent the wrong kind of response. If retries keep \
+                     failing, please report it with `raftline debug bundle`",
                 ));
             }
             Err(refused) => return Err(Status::unavailable(refused.text)),
         };
         let mut changes = self.0.view.changes();
         while joined.is_some_and(|joined| self.0.view.image().applied < joined.applied) {
-            changes.changed().await.map_err(|_| Status::unavailable("the broker is stopping"))?;
+            changes.changed().await.map_err(|_| Status::unavailable("the contacted broker is stopping"))?;
         }
         let image = self.0.view.image();
         let founders = self.0.identity.members().iter().map(|node| node.0).collect();

@@ -64,10 +64,12 @@ async fn exchange(
         .ok()
         .filter(|it| broker.security.config.mechanisms.contains(it));
     let mut exchange = SaslExchange::Begun(offered.ok_or_else(|| {
-        Status::unauthenticated(
-            "this broker does not accept the requested SCRAM mechanism: choose one that its sasl-mechanisms \
-             setting lists",
-        )
+        let accepted: Vec<_> = broker.security.config.mechanisms.iter().map(|it| it.name()).collect();
+        Status::unauthenticated(format!(
+            "this broker does not accept the SASL mechanism `{}`. Use one that it accepts: {}",
+            crate::errors::display_name(&first.mechanism),
+            accepted.join(", ")
+        ))
     })?);
     let (challenge, _) =
         broker.admission.sasl_step(context, &mut exchange, &first.message).await.map_err(login_status)?;

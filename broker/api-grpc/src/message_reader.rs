@@ -48,7 +48,12 @@ impl ReaderExtension {
 
     pub(crate) fn take<T>(request: &tonic::Request<T>) -> Result<MessageReader, Status> {
         let reader = request.extensions().get::<Self>().and_then(|extension| extension.0.lock().take());
-        reader.ok_or_else(|| Status::internal("internal error: the request has no message reader"))
+        reader.ok_or_else(|| {
+            Status::internal(
+                "internal error: the broker could not read the request. Please report it with `raftline \
+                 debug bundle`",
+            )
+        })
     }
 }
 

@@ -247,8 +247,8 @@ pub(crate) fn context<T>(request: &Request<T>) -> Result<Arc<RequestContext>, St
     let context = request.extensions().get::<Arc<RequestContext>>();
     context.cloned().ok_or_else(|| {
         Status::internal(
-            "internal error: the request reached its handler \
-         without passing the authentication and quota checks",
+            "internal error: the request was rejected, because the broker failed to run its access checks. \
+             Please report it with `raftline debug bundle`",
         )
     })
 }

@@ -69,7 +69,8 @@ async fn classify(
         broker.admission.ask_gate(&request).is_ok()
     };
     if let Err(error) = peers.serve_frames(connection, (address, proof), is_allowed).await {
-        tracing::debug!(?address, %error, "a Raft connection from another broker ended");
+        tracing::debug!(address = address.map(tracing::field::display), %error, "a Raft connection from \
+            another broker ended");
     }
     None
 }

@@ -102,10 +102,12 @@ impl pb::broker_server::Broker for BrokerService {
                 .await
         };
         let told = tokio::spawn(asked).await;
-        let mut response =
-            Response::new(told.map_err(|_| {
-                Status::internal("internal error: the metadata task ended without a response")
-            })??);
+        let mut response = Response::new(told.map_err(|_| {
+            Status::internal(
+                "internal error: the broker failed while looking up metadata. Try again. If this \
+                     repeats, please report it with `raftline debug bundle`",
+            )
+        })??);
         // A client asks for an invalid topic name to get only the broker list. That does not count as an error.
         let is_refused = |topic: &pb::TopicInfo| {
             topic.error.is_some()

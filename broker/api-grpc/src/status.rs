@@ -232,14 +232,27 @@ async fn try_transfer(broker: &Broker, request: TransferRequest) -> Result<(), E
             ))
         }
         TransferFailure::AlreadyLeader(node) => invalid(format!("broker {node} leads {place} already")),
-        TransferFailure::NoCandidate if to.is_some() => invalid(format!(
-            "the leadership of {place} was not transferred: broker {wanted} is down, is still catching up, \
-             or is a witness (a replica that stores no records)"
-        )),
+        TransferFailure::NoCandidate if to.is_some() => {
+            let why = to.map_or("", |node| why_cannot_lead(broker, group, node));
+            invalid(format!("the leadership of {place} was not transferred, because broker {wanted} {why}"))
+        }
         TransferFailure::NoCandidate => invalid(format!(
             "the leadership of {place} was not transferred: no other replica that could lead is up"
         )),
         TransferFailure::NotLeader(leader) => errors::not_leader(place, leader),
         TransferFailure::Busy => errors::busy(),
     })
+}
+
+/// Explains why a partition's leader did not accept `node` as its successor, as far as this broker can tell.
+fn why_cannot_lead(broker: &Broker, group: GroupId, node: NodeId) -> &'static str {
+    let image = broker.view.image();
+    let mut partitions = image.topics.iter().flat_map(|topic| &topic.partitions);
+    if partitions.any(|partition| partition.group == group && partition.witnesses().contains(&node)) {
+        "is a witness (a replica that stores no records). Choose another broker"
+    } else if broker.liveness.snapshot().is_up(node) {
+        "is not in sync with the leader. Try again when `raftline partition describe` shows it has caught up"
+    } else {
+        "is down. Start it, or choose another broker"
+    }
 }

@@ -123,9 +123,9 @@ pub(crate) async fn abort_in_partition(
         };
         if is_coordinated(broker, id, &partition).await? || start(&find_open().await?) != start(&open) {
             return Err(refuse(
-                "has a transaction that is not hanging. The transaction coordinator still tracks that \
-                 transaction and will end it. To abort it now, find the transactional id with `raftline \
-                 transaction list`, and run `raftline transaction abort ID`",
+                "still has an active transaction, which its coordinator will end. It is not hanging. To \
+                 abort it anyway, find its transactional id with `raftline transaction list`, then run \
+                 `raftline transaction abort ID`",
             ));
         }
     }

@@ -71,7 +71,7 @@ pub async fn serve(
     // Close the socket, so that new clients are refused instead of waiting in the backlog.
     drop(incoming);
     if !connections.is_empty() {
-        tracing::info!(connections = connections.len(), "finishing HTTP requests in progress");
+        tracing::info!(connections = connections.len(), "shutting down: finishing HTTP requests in progress");
     }
     let all = async { while connections.join_next().await.is_some() {} };
     // No request may take longer than this. A client that does not read its response by then is disconnected.

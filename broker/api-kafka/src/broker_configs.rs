@@ -174,7 +174,7 @@ fn built_in() -> impl Iterator<Item = ConfigRow> {
             "Leadership returns to each partition's preferred leader automatically, unless \
              --preferred-leader-after-ms is 0.",
         ),
-        ("delete.topic.enable", "true", "Topics can be deleted."),
+        ("delete.topic.enable", "true", "Always true: topic deletion cannot be turned off."),
         (
             "unclean.leader.election.enable",
             "false",

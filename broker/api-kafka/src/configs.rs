@@ -104,7 +104,16 @@ fn described(
             Ok(keys.map(|key| describe_key(key, (&set, FROM_GROUP), 1, synonyms, documentation)).collect())
         }
         other => {
-            Err((ErrorCode::InvalidRequest, format!("resources of type {other} have no configs in Raftline")))
+            let name = match other {
+                8 => " (BROKER_LOGGER)",
+                16 => " (CLIENT_METRICS)",
+                _ => "",
+            };
+            let why = format!(
+                "resources of type {other}{name} have no configs in Raftline. Only topics, brokers and \
+                 groups do"
+            );
+            Err((ErrorCode::InvalidRequest, why))
         }
     }
 }

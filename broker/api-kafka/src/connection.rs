@@ -440,10 +440,11 @@ impl ConnectionReader {
 async fn mute(listener: &ListenerState, time: Duration) -> Result<(), CloseReason> {
     listener.broker.admission.throttle(time.min(limits::MUTE_MAX)).await;
     if time > limits::MUTE_MAX {
-        Err(CloseReason::refused(
-            "the client exceeded a quota by so much that the broker disconnected it instead of throttling it \
-             further",
-        ))
+        Err(CloseReason::refused(format!(
+            "the client exceeded a quota by so much that it would be throttled for more than {}s. Slow the \
+             client down, or raise its quota (`raftline quota list` shows the quotas)",
+            limits::MUTE_MAX.as_secs()
+        )))
     } else {
         Ok(())
     }
@@ -479,7 +480,8 @@ async fn write_responses(
         if pages_lost() != lost_before {
             // Some of the response's bytes may now be zeros, and not every client verifies checksums.
             let why = "a response was discarded, because part of a log file became unreadable and the \
-                 response's records could be corrupt";
+                response could be corrupt. The client can retry. Check this broker's disk, and run \
+                `raftline cluster health` to find affected partitions";
             return Err(CloseReason::refused(why));
         }
         let written = timeout(limits::KAFKA_WRITE_TIMEOUT, write_all(&mut writer, answer)).await;

@@ -115,7 +115,11 @@ async fn elect_one(
         };
     }
     let Some(preferred) = preferred_leader(&listener.broker.view.image(), partition) else {
-        return refused(ErrorCode::PreferredLeaderNotAvailable, "the partition has no replicas");
+        return refused(
+            ErrorCode::PreferredLeaderNotAvailable,
+            "internal error: the metadata lists no replica that could lead this partition. Please report \
+             it with `raftline debug bundle`",
+        );
     };
     if leader == Some(preferred) {
         return refused(ErrorCode::ElectionNotNeeded, "the preferred replica is already the leader");
@@ -123,23 +127,35 @@ async fn elect_one(
     match listener.broker.leadership.transfer_and_wait(partition.group, Some(preferred)).await {
         Ok(Some(_)) => Ok(()),
         Ok(None) => {
-            let late = format!("leadership transfer to broker {preferred} has started but not finished");
+            let late = format!(
+                "the leadership transfer to broker {preferred} started, but did not finish in time. Check \
+                 the partition's leader in a few seconds, and repeat the election if it has not changed"
+            );
             refused(ErrorCode::PreferredLeaderNotAvailable, &late)
         }
         Err(TransferFailure::AlreadyLeader(_)) => {
             refused(ErrorCode::ElectionNotNeeded, "the preferred replica is already the leader")
         }
-        Err(why) => refused(ErrorCode::PreferredLeaderNotAvailable, &unavailable(preferred, &why)),
+        Err(why) => refused(ErrorCode::PreferredLeaderNotAvailable, &unavailable(listener, preferred, &why)),
     }
 }
 
-fn unavailable(preferred: NodeId, why: &TransferFailure) -> String {
+fn unavailable(listener: &ListenerState, preferred: NodeId, why: &TransferFailure) -> String {
     let why = match why {
-        TransferFailure::NoReplica(_) => "has not been created yet",
-        TransferFailure::Closed(_) => "is offline after a storage error",
-        TransferFailure::NoCandidate => "is down or far behind",
-        TransferFailure::NotLeader(_) => "cannot take over because the partition has no leader",
-        TransferFailure::Busy => "is overloaded",
+        TransferFailure::NoReplica(_) => {
+            "does not exist yet, because the partition is being reassigned. Try again when the \
+             reassignment has finished"
+        }
+        TransferFailure::Closed(_) => "is offline after a storage error. Run `raftline cluster health`",
+        TransferFailure::NoCandidate if listener.broker.liveness.snapshot().is_up(preferred) => {
+            "is not in sync with the leader. Try again when it has caught up"
+        }
+        TransferFailure::NoCandidate => "is down. Start that broker, then try again",
+        TransferFailure::NotLeader(_) => {
+            "needs the current leader to hand over, but no leader is reachable. Try again shortly. If this \
+             persists, run `raftline cluster health`"
+        }
+        TransferFailure::Busy => "cannot take over, because the current leader is overloaded. Try again",
         TransferFailure::AlreadyLeader(_) => "leads",
     };
     format!("the preferred replica, on broker {preferred}, {why}")

@@ -389,9 +389,9 @@ fn done(answer: Result<GroupResponse, GroupError>) -> i16 {
 /// Logs a response of the wrong type, which is a bug in the coordinator, and returns a retriable code.
 pub(crate) fn unexpected(found: &GroupResponse) -> i16 {
     tracing::error!(
-        ?found,
-        "a request failed, because the group coordinator returned an \
-        unexpected response. This is a bug in Raftline: please report it"
+        detail_for_developers = ?found,
+        "internal error: a request failed, because the group coordinator returned the wrong kind of \
+         response. The client can retry. Please report it with `raftline debug bundle`"
     );
     ErrorCode::CoordinatorNotAvailable.code()
 }

@@ -186,12 +186,17 @@ async fn begin(
         }
     };
     let codec = BatchHeader::decode(&bytes).and_then(|header| header.attributes.codec());
-    match codec.map_or_else(|found| error_code(&found), |codec| check_codec(terms.version, codec)) {
-        ErrorCode::None => {}
-        error => {
+    match codec.map(|codec| check_codec(terms.version, codec)) {
+        Ok(ErrorCode::None) => {}
+        Err(found) => return refused(error_code(&found), found.to_string()),
+        Ok(error) => {
             return refused(
                 error,
-                format!("Produce version {} does not support the batch's compression codec", terms.version),
+                format!(
+                    "zstd compression needs Produce version 7 or later, but the client uses version {}. \
+                     Upgrade the client, or choose another compression.type",
+                    terms.version
+                ),
             );
         }
     }
@@ -333,7 +338,8 @@ fn error_message(found: &ProduceError) -> String {
         }
         ProduceError::Unverified => {
             "nothing was appended, because the broker could not confirm that the batch's transaction is \
-             still open. The transaction may have ended, or the partition's leader may have changed"
+             still open. Retry the batch. The error code was chosen to make clients retry, and says \
+             nothing about replicas"
                 .into()
         }
         ProduceError::UnexpectedOffset { expected, next } => {
@@ -350,7 +356,11 @@ fn error_message(found: &ProduceError) -> String {
             "no majority of the replicas answered in time, so the batch may or may not have been written"
                 .into()
         }
-        ProduceError::Busy => "too many requests are queued for this partition: nothing was appended".into(),
+        ProduceError::Busy => {
+            "nothing was appended, because too many requests are queued for this partition. Retry shortly. \
+             The error code was chosen to make clients retry, and says nothing about replicas"
+                .into()
+        }
         ProduceError::LeadershipLost { .. } => {
             "this broker lost the partition's leadership before a majority of the replicas confirmed the \
              batch, so the batch may or may not have been written"

@@ -59,7 +59,12 @@ async fn reassign(
 ) -> Result<(), KafkaError> {
     let wrong = |error, why: &str| Err((error, why.to_owned()));
     let Ok(index) = u32::try_from(partition.partition_index) else {
-        return wrong(ErrorCode::UnknownTopicOrPartition, "partitions are numbered from 0");
+        let why = format!(
+            "there is no partition {}: partitions are numbered from \
+            0",
+            partition.partition_index
+        );
+        return wrong(ErrorCode::UnknownTopicOrPartition, &why);
     };
     // A null list cancels the reassignment.
     let replicas = match partition.replicas {
@@ -75,8 +80,8 @@ async fn reassign(
         let count = known.map_or(replicas.len(), |known| known.wanted().count());
         if count != replicas.len() {
             let why = format!(
-                "the reassignment would change the replication factor from {count} to {}, but the request does \
-                 not allow that change",
+                "the reassignment would change the replication factor from {count} to {}, but the request \
+                 forbids that. To allow it, set the option allowReplicationFactorChange to true",
                 replicas.len()
             );
             return wrong(ErrorCode::InvalidReplicationFactor, &why);

@@ -73,9 +73,10 @@ impl SaslSession {
     pub(crate) fn is_bare(&mut self) -> Result<bool, CloseReason> {
         self.frames = if self.serves() { 0 } else { self.frames + 1 };
         if self.frames > LOGIN_REQUESTS_MAX {
-            return Err(
-                self.reject("the client sent too many requests before completing SASL authentication")
-            );
+            return Err(self.reject(
+                "the client sent too many requests before completing SASL authentication. Check its \
+                     security.protocol and sasl.mechanism",
+            ));
         }
         Ok(matches!(self.state, SaslState::Exchanging { is_bare: true, .. }))
     }
@@ -88,7 +89,8 @@ impl SaslSession {
             | (SaslState::Exchanging { .. }, Api::SaslAuthenticate) => Ok(true),
             (SaslState::Serving, Api::SaslHandshake) => Ok(self.client.expires.is_some()),
             _ if !self.serves() => Err(self.reject(&format!(
-                "the client sent {api} before it had logged in, but this listener needs SASL"
+                "the client sent {api} before it had logged in, but this listener needs SASL. Set the \
+                 client's security.protocol to SASL_SSL or SASL_PLAINTEXT"
             ))),
             _ if self.client.has_expired(&self.broker.clock) => {
                 Err(CloseReason::refused("the client's login has expired"))
@@ -114,10 +116,10 @@ impl SaslSession {
                     .map(|mechanism| text(mechanism.name()))
                     .collect();
                 let begun = self.begin(&asked.mechanism, version);
-                let code = begun.err().map_or(ErrorCode::None, |(code, _)| code);
+                let code = begun.as_ref().err().map_or(ErrorCode::None, |(code, _)| *code);
                 let answer =
                     SaslHandshakeResponse::default().with_mechanisms(offered).with_error_code(code.code());
-                (encode(version, correlation_id, &answer), begun.map_err(|(_, why)| self.reject(why)))
+                (encode(version, correlation_id, &answer), begun.map_err(|(_, why)| self.reject(&why)))
             }
             Body::SaslAuthenticate(asked) => {
                 let (answer, goes_on) = match self.step(&asked.auth_bytes).await {
@@ -134,7 +136,12 @@ impl SaslSession {
                 };
                 (encode(version, correlation_id, &answer), goes_on)
             }
-            _ => return Err(CloseReason::refused("not a valid SASL message")),
+            _ => {
+                return Err(CloseReason::refused(
+                    "internal error: the broker mistook another request for a SASL login. Please report it \
+                     with `raftline debug bundle`",
+                ));
+            }
         };
         Ok((vec![frame.map_err(CloseReason::refused)?], goes_on))
     }
@@ -153,19 +160,26 @@ impl SaslSession {
         }
     }
 
-    fn begin(&mut self, name: &str, version: i16) -> Result<(), (ErrorCode, &'static str)> {
+    fn begin(&mut self, name: &str, version: i16) -> Result<(), (ErrorCode, String)> {
         let offered = Mechanism::named(name)
             .filter(|mechanism| self.broker.security.config.mechanisms.contains(mechanism));
-        let mechanism = offered.ok_or((
-            ErrorCode::UnsupportedSaslMechanism,
-            "the client requested a SASL mechanism that this broker's sasl-mechanisms setting does not list",
-        ))?;
+        let mechanism = offered.ok_or_else(|| {
+            // The client's own text stays out of the log.
+            let asked = Mechanism::named(name).map_or("an unknown SASL mechanism", |known| known.name());
+            let why = format!(
+                "the client requested {asked}, which this broker's sasl-mechanisms setting does not list. \
+                 Change the client's sasl.mechanism"
+            );
+            (ErrorCode::UnsupportedSaslMechanism, why)
+        })?;
         if self.logged_in_by.is_some_and(|first| first != mechanism || version == 0) {
-            return Err((
-                ErrorCode::IllegalSaslState,
-                "reauthentication was rejected: it must use the same SASL mechanism as the first login, and \
-             SaslHandshake version 1",
-            ));
+            let why = if version == 0 {
+                "reauthentication needs SaslHandshake version 1, but the client sent version 0. Upgrade \
+                 the client"
+            } else {
+                "reauthentication must use the same SASL mechanism as the connection's first login"
+            };
+            return Err((ErrorCode::IllegalSaslState, why.to_owned()));
         }
         self.state = SaslState::Exchanging {
             mechanism,
@@ -232,7 +246,11 @@ pub(crate) async fn unexpected_authenticate(
     _: &Call,
     _: SaslAuthenticateRequest,
 ) -> SaslAuthenticateResponse {
-    refusal(ErrorCode::IllegalSaslState, "no login is in progress on this connection")
+    refusal(
+        ErrorCode::IllegalSaslState,
+        "no login is in progress on this connection. Send SaslHandshake first, and check that this \
+         listener uses SASL",
+    )
 }
 
 fn refusal(code: ErrorCode, why: &str) -> SaslAuthenticateResponse {

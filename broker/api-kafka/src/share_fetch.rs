@@ -165,7 +165,12 @@ fn verdicts(batches: &[AcknowledgementBatch], may_renew: bool) -> Result<Vec<Ack
                 2 => Verdict::Release(None),
                 3 => Verdict::Reject,
                 4 if may_renew => Verdict::Renew,
-                4 => return Err(invalid("a RENEW acknowledgement needs a request with IsRenewAck set")),
+                4 => {
+                    return Err(invalid(
+                        "the client library sent a RENEW acknowledgement without setting the request's \
+                         IsRenewAck flag. Upgrade the library, or report this to its maintainers",
+                    ));
+                }
                 _ => return Err(invalid("the acknowledgement type is unknown")),
             };
             if runs.len() >= SHARE_ACKNOWLEDGEMENTS_MAX {

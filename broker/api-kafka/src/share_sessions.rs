@@ -48,7 +48,10 @@ impl ShareSessions {
             check_opening(api, request)?;
             let before = sessions.remove(&key);
             if sessions.len() >= SHARE_SESSIONS_MAX {
-                let why = format!("this broker has reached its limit of {SHARE_SESSIONS_MAX} share sessions");
+                let why = format!(
+                    "this broker has reached its fixed limit of {SHARE_SESSIONS_MAX} share sessions (one \
+                     per share consumer). Close unused share consumers, then try again"
+                );
                 return Err(ShareError::new(ErrorCode::ShareSessionLimitReached, why));
             }
             // A consumer that has reconnected has given up its locks, even if the old connection seems open.
@@ -103,7 +106,8 @@ fn check_opening(api: Api, request: &ShareRequest) -> Result<(), ShareError> {
     if api == Api::ShareAcknowledge {
         Err(ShareError::new(
             ErrorCode::InvalidShareSessionEpoch,
-            "only a ShareFetch can open a share session",
+            "nothing was acknowledged, because the client has not opened a share session. It must fetch \
+             records (ShareFetch) before it acknowledges any",
         ))
     } else if request.partitions.iter().any(|partition| !partition.acknowledgements.is_empty()) {
         Err(ShareError::new(

@@ -106,7 +106,9 @@ pub(crate) fn config(session: &Session, args: &[&[u8]], out: &mut ReplyWriter) -
             {
                 let name = shown(name);
                 return Err(format!(
-                    "ERR CONFIG SET failed, because '{name}' cannot be changed in Raftline. For the limits of this database, see `raftline table create --help`"
+                    "ERR CONFIG SET failed, because '{name}' cannot be changed in Raftline. Redis data is \
+                     stored in a Raftline table, whose size limit is the topic config \
+                     raftline.table.quota.bytes"
                 ));
             }
             out.ok();

@@ -173,9 +173,17 @@ pub(crate) fn subcommand(args: &[&[u8]]) -> String {
 
 pub(crate) fn unknown_subcommand(args: &[&[u8]]) -> Refusal {
     let (command, word) = (shown(args[0]).to_ascii_uppercase(), shown(args[1]));
+    let supported = match &*command {
+        "CLIENT" => "GETNAME, ID, INFO, NO-EVICT, NO-TOUCH, SETINFO, SETNAME",
+        "CLUSTER" => "INFO, KEYSLOT, MYID, NODES, SHARDS, SLOTS",
+        "COMMAND" => "COUNT, GETKEYS, INFO, LIST",
+        "CONFIG" => "GET, SET",
+        "FUNCTION" => "FLUSH",
+        _ => "none",
+    };
     format!(
-        "ERR unknown subcommand or wrong number of arguments for '{word}'. Raftline supports only some \
-         {command} subcommands"
+        "ERR unknown subcommand or wrong number of arguments for '{word}'. Raftline supports only these \
+         {command} subcommands: {supported}"
     )
 }
 

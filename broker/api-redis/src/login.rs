@@ -21,8 +21,8 @@ impl Session {
         };
         if !self.identity.policy.sasl {
             return Err("ERR AUTH <password> called without any password configured for the default user. \
-                 SASL is not enabled on this listener: connect without a password, or start the broker with \
-                 --redis sasl+tls://HOST:PORT"
+                 This listener does not use passwords, so connect without one. To require passwords, start \
+                 the broker with --redis sasl+tls://HOST:PORT"
                 .into());
         }
         let [user, password] = [user, password].map(|text| String::from_utf8_lossy(text).into_owned());
@@ -30,6 +30,10 @@ impl Session {
         let request = RequestContext { api: "RedisAuth", ..self.identity.client.clone() };
         let login =
             self.listener.broker.admission.log_in(&request, evidence).await.map_err(|error| match error {
+                // Redis's own text already says this.
+                LoginError::Refused(why) if why == "wrong user name or password" => {
+                    "WRONGPASS invalid username-password pair or user is disabled.".to_owned()
+                }
                 LoginError::Refused(why) => {
                     format!("WRONGPASS invalid username-password pair or user is disabled: {why}")
                 }

@@ -112,7 +112,10 @@ impl Session {
             return Err(wrong_arity(command.name));
         }
         self.authorize(command.access_for(args)).await?;
-        let table = self.table.as_ref().ok_or("ERR the table is not open")?;
+        let table = self.table.as_ref().ok_or(
+            "ERR internal error: the command was not executed. Please report it with `raftline debug \
+             bundle`",
+        )?;
         let route = table.route(command, args).ok_or(CROSS_SLOT)?;
         if route.concerns_all_keys && table.is_sharded && self.transaction.is_open() {
             return Err(
@@ -206,7 +209,10 @@ impl Session {
             }
             admitted = broker.admission.admit_after_throttle(&mut self.context).await.ok();
             if admitted.is_none() {
-                self.pipeline.fail("NOPERM the program that embeds this broker denied the request");
+                self.pipeline.fail(
+                    "NOPERM a custom access check on this broker denied the request. Ask the broker's \
+                     administrator for access",
+                );
             }
         }
         // As in Redis Cluster, a command such as `SCAN` covers the slots of the node that receives it.
@@ -259,12 +265,13 @@ fn cannot_open(name: &str, error: OpenError) -> Refusal {
     match error {
         OpenError::NotATable => {
             format!(
-                "ERR the topic {name} is not a Redis table. Start the brokers with another --redis-table, \
-                 or delete the topic and run `raftline table create {name} --redis`"
+                "ERR Redis data cannot be stored under the name {name}, because a topic that is not a \
+                 Redis table already has it. Start the brokers with another --redis-table, or delete that \
+                 topic and run `raftline table create {name} --redis`"
             )
         }
         OpenError::Topic(TopicError::Refused(refused)) if !refused.is_retriable() => {
-            format!("ERR the table {name} cannot be created: {}", refused.text)
+            format!("ERR the topic {name}, which stores the Redis data, cannot be created: {}", refused.text)
         }
         OpenError::Topic(_) => format!(
             "CLUSTERDOWN the table {name} cannot be opened, because the controller did not answer. Try again, and check \

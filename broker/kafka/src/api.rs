@@ -334,9 +334,12 @@ impl fmt::Display for NotServed {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Api { key, version } => {
+                let name = kafka_protocol::messages::ApiKey::try_from(*key)
+                    .map_or_else(|()| "an unknown request".to_owned(), |known| format!("{known:?}"));
                 write!(
                     formatter,
-                    "API {key} (version {version}) is not supported: send ApiVersions to list the supported APIs"
+                    "the client sent {name} (API {key}, version {version}), which this broker does not \
+                     support. Turn off the client feature or tool that sends it"
                 )
             }
             Self::Version { api, version, first, last } => {

@@ -313,12 +313,19 @@ impl From<WireError> for DecodeError {
 
 impl fmt::Display for DecodeError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Precheck(error) => write!(formatter, "malformed request: {error}"),
-            Self::Refused { api, version, reason } => {
-                write!(formatter, "malformed request: {api} version {version}: {reason}")
+        let summary = match self {
+            Self::Precheck(PrecheckError { reason: WireError::TooMany { .. }, .. })
+            | Self::Malformed(WireError::TooMany { .. }) => {
+                "the request exceeds a fixed size limit. Make the client send smaller requests"
             }
-            Self::Malformed(error) => write!(formatter, "malformed request: {error}"),
+            _ => "the client sent a malformed request. Check or upgrade its Kafka library",
+        };
+        match self {
+            Self::Precheck(error) => write!(formatter, "{summary}. Detail: {error}"),
+            Self::Refused { api, version, reason } => {
+                write!(formatter, "{summary}. Detail: {reason} (in {api} version {version})")
+            }
+            Self::Malformed(error) => write!(formatter, "{summary}. Detail: {error}"),
         }
     }
 }
@@ -338,7 +345,11 @@ pub struct EncodeError {
 impl fmt::Display for EncodeError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { api, version, reason } = self;
-        write!(formatter, "failed to encode the response to {api} version {version}: {reason}")
+        write!(
+            formatter,
+            "internal error: the broker failed to encode its response to {api} version {version}. Please \
+             report it with `raftline debug bundle`. Detail for developers: {reason}"
+        )
     }
 }
 

@@ -162,8 +162,8 @@ impl fmt::Display for PrecheckError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { structure, field, at, reason } = self;
         match *field {
-            "" => write!(formatter, "{structure}: {reason}, at byte {at}"),
-            field => write!(formatter, "{structure}, {field}: {reason}, at byte {at}"),
+            "" => write!(formatter, "{reason} (in {structure}, at byte {at})"),
+            field => write!(formatter, "{reason} (in field `{field}` of {structure}, at byte {at})"),
         }
     }
 }

@@ -49,7 +49,7 @@ pub enum WireError {
     Varint,
     /// A string that is not valid UTF-8.
     Text,
-    /// A number that is not a valid value of its field.
+    /// An invalid isolation level.
     Value { found: i64 },
     /// Unexpected bytes after the end of the message.
     Trailing { bytes: u64 },
@@ -74,13 +74,13 @@ impl fmt::Display for WireError {
                 write!(formatter, "the message is truncated: {needed} bytes needed, {available} available")
             }
             Self::Size { found: -1 } => write!(formatter, "a field that is not nullable is null"),
-            Self::Size { found } => write!(formatter, "a size field has the invalid value {found}"),
+            Self::Size { found } => write!(formatter, "a length has the invalid value {found}"),
             Self::TooMany { found, max } => {
-                write!(formatter, "a size or count of {found} exceeds the limit of {max}")
+                write!(formatter, "a field length or total size of {found} exceeds the limit of {max}")
             }
             Self::Varint => write!(formatter, "a variable-length integer does not fit in 32 bits"),
             Self::Text => write!(formatter, "a string is not valid UTF-8"),
-            Self::Value { found } => write!(formatter, "{found} is not a valid value for this field"),
+            Self::Value { found } => write!(formatter, "the isolation level is {found}, but must be 0 or 1"),
             Self::Trailing { bytes } => write!(formatter, "{bytes} unexpected bytes follow the message"),
         }
     }

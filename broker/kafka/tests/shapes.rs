@@ -176,7 +176,8 @@ fn huge_count_in_a_tiny_body_is_rejected_with_both_sizes() {
     );
     assert_eq!(
         refused.to_string(),
-        "malformed request: Metadata, topics: the message is truncated: 4294967294 bytes needed, 8 available, at byte 4"
+        "the client sent a malformed request. Check or upgrade its Kafka library. Detail: the message is \
+         truncated: 4294967294 bytes needed, 8 available (in field `topics` of Metadata, at byte 4)"
     );
 }
 

@@ -66,8 +66,8 @@ impl Incoming {
                 tracing::warn!(
                     from,
                     refused = self.refused + 1,
-                    "this broker has too many connections, so it closes new ones. Close idle clients, or \
-                     raise --max-connections"
+                    "this broker has too many connections, so it closes new ones. Raise --max-connections, \
+                     or close idle clients."
                 );
             }
             self.refused += 1;
@@ -76,7 +76,8 @@ impl Incoming {
         self.refused = 0;
         // Replies are written whole, so delaying their last packet would only add latency.
         if let Err(error) = stream.set_nodelay(true) {
-            tracing::debug!(%error, "TCP_NODELAY could not be set");
+            tracing::debug!(%error, "TCP_NODELAY could not be set, so this connection may be slower. No \
+                action is needed.");
         }
         let preface = self.grpc_only.clone().map(|signposts| Preface { hints: signposts, seen: 0 });
         Some(Connection { stream, slot: place, preface, probation: None })
@@ -95,7 +96,10 @@ impl Stream for Incoming {
             match ready!(self.listener.poll_accept(context)) {
                 Ok((stream, _)) => {
                     if std::mem::take(&mut self.starved) {
-                        tracing::info!("connections are accepted again");
+                        tracing::info!(
+                            "this broker accepts new connections again: the earlier failure to \
+                            accept them is over"
+                        );
                     }
                     if let Some(connection) = self.admit(stream) {
                         return Poll::Ready(Some(Ok(connection)));

@@ -74,7 +74,8 @@ impl ClientIdentity {
         }
         let is_trusted = if self.peer_protocol.is_some() {
             self.refusal = Some(
-                "this connection was opened for traffic between brokers, so it cannot carry client requests",
+                "this connection cannot carry client requests, because its TLS handshake asked for the \
+                 protocol between brokers. Reconnect with the standard ALPN protocol, h2",
             );
             self.peer != PeerProof::Missing
         } else if self.policy.needs_tls() && !self.has_tls {

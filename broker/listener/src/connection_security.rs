@@ -187,7 +187,10 @@ impl<'a> ConnectionSetup<'a> {
     async fn tls_handshake(&mut self, connection: Connection) -> io::Result<Box<dyn Duplex>> {
         let unserved = |what| io::Error::new(io::ErrorKind::InvalidData, what);
         let certificates = self.broker.security.certificates.as_ref().ok_or_else(|| {
-            unserved("a TLS connection was refused, because this broker has no certificate (--tls-cert)")
+            unserved(
+                "the client requested TLS, but this broker has no certificate. Connect without TLS, or \
+                 start the broker with --tls-cert",
+            )
         })?;
         let begun = LazyConfigAcceptor::new(Acceptor::default(), read_ahead(connection)).await?;
         let (policy, listener) = (self.identity.policy, Arc::clone(&self.identity.client.listener));
@@ -203,7 +206,7 @@ impl<'a> ConnectionSetup<'a> {
             None if policy.tls == TlsMode::Off => {
                 return Err(unserved(
                     "a client requested TLS, but the --grpc listener is plaintext: connect without TLS, or \
-                     prefix its address with tls://",
+                     start the broker with --grpc tls://HOST:PORT",
                 ));
             }
             None => {
@@ -218,7 +221,10 @@ impl<'a> ConnectionSetup<'a> {
         self.identity.has_tls = true;
         if let Some([shown, ..]) = stream.get_ref().1.peer_certificates() {
             self.adopt_certificate(&Holder::of(shown).ok_or_else(|| {
-                unserved("the subject and alternative names of the client's certificate cannot be parsed")
+                unserved(
+                    "the subject and alternative names of the client's certificate cannot be parsed. Issue \
+                     a new certificate for the client",
+                )
             })?);
         }
         Ok(Box::new(stream))

@@ -148,7 +148,7 @@ impl ListenerHints {
     fn http(&self) -> String {
         match &self.http {
             Some(http) => format!("use the HTTP port {http}"),
-            None => "start the broker with --http to add an HTTP listener".to_owned(),
+            None => "start the broker with --http, and point the client at that port".to_owned(),
         }
     }
 
@@ -159,7 +159,9 @@ impl ListenerHints {
 
     /// Logs a rate-limited warning about a client at a Kafka port.
     pub fn warn_at_kafka(&self, from: Option<SocketAddr>, why: &str) {
-        self.warn(&self.kafka_lines, from, why);
+        // Clients match on the prefix, so it is reworded only for the log.
+        let why = why.replace(PROTOCOL_MISMATCH_PREFIX, "a gRPC client connected to the Kafka port");
+        self.warn(&self.kafka_lines, from, &why);
     }
 
     /// Logs a rate-limited warning about a client at the HTTP port.
@@ -170,7 +172,13 @@ impl ListenerHints {
     fn warn(&self, lines: &LogLimit, from: Option<SocketAddr>, why: &str) {
         if let Some(left_out) = lines.admit(self.clock.monotonic()) {
             let left_out = (left_out > 0).then_some(left_out);
-            tracing::warn!(peer = from.map(tracing::field::display), left_out, "{why}");
+            tracing::warn!(
+                peer = from.map(tracing::field::display),
+                left_out,
+                why,
+                "wrong protocol for \
+                this port"
+            );
         }
     }
 }

@@ -124,7 +124,7 @@ impl Admin {
         let read = |quota: &api::Quota| {
             Ok(Quota {
                 entity: api::QuotaEntityPart::join(&quota.entity)?,
-                kind: quota.key.parse()?,
+                kind: quota.key.parse().map_err(|_| format!("the quota type `{}` is unknown", quota.key))?,
                 rate: quota.rate.map(QuotaRate::new).transpose()?,
             })
         };
@@ -156,7 +156,9 @@ impl Admin {
 }
 
 fn too_new(why: String) -> AdminError {
-    let message =
-        format!("the broker returned a value that this client does not support ({why}): upgrade the client");
+    let message = format!(
+        "the broker returned a value that this client does not support: upgrade the client. \
+            Detail: {why}"
+    );
     Refusal { code: ErrorCode::Unspecified, message }.into()
 }

@@ -3,13 +3,14 @@
 use super::{Admin, Recipient};
 use crate::clock;
 use crate::descriptions::{ClientConnections, Diagnostics, LogLevel, ProduceTrace};
-use crate::error::{AdminError, ErrorCode, Refusal};
+use crate::error::{AdminError, ErrorCode, Refusal, SendError};
 use crate::partitioner::partition_of_key;
-use crate::producer::OpenBatch;
+use crate::producer::{OpenBatch, record_bytes_max};
 use crate::record::Record;
 use crate::wire::{Compression, Convert};
 use raftline_proto::api;
 use raftline_proto::ids::{NodeId, PartitionIndex};
+use raftline_proto::limits::{BATCH_BYTES_MAX, RECORD_HEADERS_MAX};
 use std::time::Duration;
 
 impl Admin {
@@ -91,7 +92,15 @@ impl Admin {
         let mut batch = OpenBatch::new(Compression::None);
         let too_large = || Refusal {
             code: ErrorCode::BatchTooLarge,
-            message: "the record exceeds the maximum batch size: send a smaller record".into(),
+            message: if record.headers.len() > RECORD_HEADERS_MAX as usize {
+                SendError::TooManyHeaders { found: record.headers.len() }.to_string()
+            } else {
+                format!(
+                    "the record has about {} bytes, but a batch can hold at most {BATCH_BYTES_MAX}: send a \
+                     smaller record",
+                    record_bytes_max(record)
+                )
+            },
         };
         batch.push(record, record.timestamp.unwrap_or_else(clock::wall)).ok_or_else(too_large)?;
         let request = &api::ProduceRequest {

@@ -102,11 +102,9 @@ impl Admin {
     /// [`ErrorCode::InvalidRequest`] if the number is invalid.
     pub async fn count_voters(&self, wanted: u32) -> Result<(), AdminError> {
         let request = api::CountVotersRequest { wanted };
-        self.request(
-            "set the number of brokers that vote on metadata changes",
-            Recipient::Controller,
-            |mut stub| async move { stub.count_voters(request).await },
-        )
+        self.request("set the number of voters", Recipient::Controller, |mut stub| async move {
+            stub.count_voters(request).await
+        })
         .await?;
         Ok(())
     }

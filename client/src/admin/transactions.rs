@@ -40,7 +40,8 @@ impl TransactionOwner {
         let owner = reply.producer.and_then(|api::ProducerIdentity { id: producer_id, epoch }| {
             Some(Self { id: Arc::clone(id), producer_id, epoch: epoch.try_into().ok()? })
         });
-        let message = "the broker's response has no valid producer id and epoch";
+        let message = "the broker's response has no valid producer id and epoch. Check that the client and \
+            the brokers run compatible versions. If they do, please report this bug";
         owner.ok_or_else(|| Refusal { code: ErrorCode::Unspecified, message: message.into() }.into())
     }
 

@@ -6,7 +6,7 @@ use super::{Chunk, Message};
 use crate::clock;
 use crate::cluster::{Backoff, Cluster, NO_LEADER, refusal};
 use crate::config::{ConsumerConfig, MissingTopic, OutOfRange};
-use crate::connection::{Stub, SubscriptionSlot, describe_status, final_refusal};
+use crate::connection::{BROKER_DISCONNECTED, Stub, SubscriptionSlot, describe_status, final_refusal};
 use crate::error::{ConsumeError, ErrorCode};
 use crate::limits::SUBSCRIPTION_MESSAGE_BYTES;
 use crate::start_at::StartAt;
@@ -79,7 +79,8 @@ impl Subscription {
     }
 
     fn log_interruption(&self, reason: &str) {
-        tracing::debug!(topic = %self.topic, partition = %self.partition, reason, "subscription interrupted");
+        tracing::debug!(topic = %self.topic, partition = %self.partition, reason, "reading was \
+            interrupted; the consumer retries by itself");
     }
 
     /// Connects to the partition's leader. `stale` is a version of the cached metadata that turned out to be wrong. The
@@ -120,7 +121,7 @@ impl Subscription {
         let now = clock::monotonic();
         let waited = now.duration_since(*self.unknown_since.get_or_insert(now));
         if waited < self.config.unknown_timeout {
-            return StreamEnd::Refresh("no broker knows the partition".into());
+            return StreamEnd::Refresh("the partition was not found: it may be new, or deleted".into());
         }
         let topic = self.topic.to_string();
         StreamEnd::Failed(ConsumeError::UnknownPartition { topic, partition: self.partition, waited })
@@ -188,7 +189,7 @@ impl Subscription {
                     backoff.reset();
                     self.unknown_since = None;
                 }
-                Ok(None) => return StreamEnd::Refresh("the broker ended the stream".into()),
+                Ok(None) => return StreamEnd::Refresh(BROKER_DISCONNECTED.into()),
                 Err(status) => return StreamEnd::Refresh(describe_status(&status)),
             }
         }

@@ -193,7 +193,12 @@ impl Membership {
         crate::meters::committed(&self.group, committed);
         match committed {
             Ok(()) => self.interceptors.iter().for_each(|hook| hook.0.on_commit(offsets)),
-            Err(error) => tracing::warn!(group = self.group, %error, "offsets were not committed"),
+            Err(error) => tracing::warn!(
+                group = self.group,
+                %error,
+                "an offset commit was not confirmed. Records may be read again unless a later commit \
+                 succeeds."
+            ),
         }
     }
 
@@ -243,7 +248,12 @@ impl Membership {
                 Duration::ZERO
             }
             Err(error) => {
-                tracing::warn!(group = self.group, %error, "the group heartbeat failed");
+                tracing::warn!(
+                    group = self.group,
+                    %error,
+                    "the group heartbeat failed. The consumer retries by itself, but loses its partitions \
+                     if its session times out."
+                );
                 let silent = clock::monotonic().duration_since(self.last_heartbeat);
                 let over = self.session_timeout.is_some_and(|timeout| silent >= timeout);
                 if over && matches!(self.state, MemberState::Joined { .. }) {
@@ -317,8 +327,9 @@ impl Membership {
             ErrorCode::UnknownMember | ErrorCode::FencedMemberEpoch | ErrorCode::StaleMemberEpoch => {
                 tracing::info!(
                     group = self.group,
-                    reason = refusal.message,
-                    "this consumer was removed from its group"
+                    code = ?refusal.code,
+                    "this consumer was removed from its group, usually after a session or rebalance \
+                     timeout. It rejoins by itself when the application calls `next`."
                 );
                 self.mark_lost();
             }

@@ -53,10 +53,12 @@ impl PendingRebalance {
             }
         };
         if timeout_at(self.deadline, done).await.is_err() {
-            tracing::warn!(kind = ?self.kind, "`revoke_timeout` expired during a rebalance, while the application \
-                 was still processing records or running its `on_rebalance` hook. The rebalance continues without \
-                 waiting, so those records may be delivered again. Process them faster, or raise `revoke_timeout` \
-                 and `rebalance_timeout`");
+            tracing::warn!(
+                partitions = self.partitions.len(),
+                "a rebalance stopped waiting for the application's record processing or `on_rebalance` \
+                 hook, so records may be delivered again. Finish sooner, or raise `revoke_timeout` and \
+                 `rebalance_timeout`."
+            );
             self.hook.abort_all();
         }
     }

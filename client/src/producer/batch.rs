@@ -27,7 +27,11 @@ impl ProducerIdentity {
             return Err(error.message.clone());
         }
         let epoch = u16::try_from(reply.producer_epoch).map_err(|_| {
-            format!("the broker returned producer epoch {}, which is out of range", reply.producer_epoch)
+            format!(
+                "the broker returned an invalid producer epoch ({}, above 65535). This is a bug in the \
+                 broker: please report it",
+                reply.producer_epoch
+            )
         })?;
         Ok(Self { id: ProducerId(reply.producer_id), epoch, is_transactional: false })
     }

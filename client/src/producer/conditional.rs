@@ -5,7 +5,7 @@ use super::{Producer, check_size};
 use crate::admin::{Admin, AppendAttempts};
 use crate::clock;
 use crate::config::Idempotence;
-use crate::error::{AdminError, Outcome, SendError};
+use crate::error::{AdminError, ErrorCode, Outcome, SendError, cause_only};
 use crate::record::{Delivery, Record, TopicPartition};
 use parking_lot::Mutex;
 use raftline_proto::api;
@@ -30,8 +30,10 @@ pub enum AppendError {
     },
     /// The records may be stored at the expected offset, now or later. They are never stored elsewhere.
     #[error(
-        "the records may or may not have been appended to {partition}: read offset {expected} to find out. Cause: \
-         {last_failure}"
+        "the records may or may not have been appended to {partition}{}. Cause: {}",
+        if last_failure == PARTITION_GONE { String::new() } else { format!(": read offset {expected} to \
+            find out") },
+        cause_only(last_failure)
     )]
     OutcomeUnknown {
         partition: TopicPartition,
@@ -194,8 +196,12 @@ impl Producer {
 fn last_failure(error: AdminError) -> String {
     match error {
         AdminError::TimedOut { last_failure, .. } => last_failure,
-        other => format!("the broker did not answer the append request, and a retry failed ({other})"),
+        gone if gone.code() == Some(ErrorCode::UnknownTopicOrPartition) => PARTITION_GONE.to_owned(),
+        other => format!("the append was not confirmed, and its retry failed: {other}"),
     }
 }
+
+const PARTITION_GONE: &str = "the append was not confirmed, and its retry found that the partition does \
+    not exist";
 
 const SEQUENCE_MAX: u32 = 1 << 30;

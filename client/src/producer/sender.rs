@@ -277,7 +277,9 @@ impl Sender {
                     number,
                     Refusal {
                         code: ErrorCode::StorageError,
-                        message: "the broker's produce response has neither a result nor an error".into(),
+                        message: "this client cannot understand the broker's response. Upgrade the \
+                            client"
+                            .into(),
                     },
                 );
                 self.apply_retry(index, advice);
@@ -361,7 +363,7 @@ impl Sender {
     fn end_transaction(&mut self) {
         self.adopt_queues();
         self.identity = None;
-        let (now, refusal) = (clock::monotonic(), transaction_refusal("the transaction was aborted"));
+        let (now, refusal) = (clock::monotonic(), transaction_refusal(ABORTED));
         for index in 0..self.lanes.len() {
             self.lanes[index].queue.close_open();
             self.take_queued(index, now);
@@ -451,8 +453,7 @@ impl Sender {
                 self.lanes[index].lane.set_identity(identity);
             }
             None if self.identity.is_some_and(|identity| identity.is_transactional) => {
-                let refusal =
-                    transaction_refusal("an earlier batch of the transaction failed: abort the transaction");
+                let refusal = transaction_refusal(EARLIER_FAILURE);
                 self.lanes[index].lane.deny_identity(&refusal);
             }
             None => self.ask_identity(),
@@ -574,6 +575,12 @@ impl Sender {
 
 /// The largest timeout that a produce request gives the broker for replicating the batch to a majority.
 const BROKER_TIMEOUT_MS_MAX: u32 = 30_000;
+
+const ABORTED: &str = "its transaction was aborted first, by `abort`, a drop or a failed `commit`. Send \
+    the record again in a new transaction";
+
+const EARLIER_FAILURE: &str = "an earlier batch of the transaction failed, and the tickets of that batch \
+    give the reason. Abort the transaction, then repeat it";
 
 fn transaction_refusal(message: &str) -> Refusal {
     Refusal { code: ErrorCode::InvalidTransactionState, message: message.to_owned() }

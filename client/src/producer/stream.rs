@@ -2,7 +2,7 @@
 
 use super::lane::StreamId;
 use super::sender::Event;
-use crate::connection::{Stub, describe_status};
+use crate::connection::{BROKER_DISCONNECTED, Stub, describe_status};
 use raftline_proto::api::ProduceRequest;
 use raftline_proto::ids::NodeId;
 use tokio::sync::mpsc;
@@ -32,7 +32,7 @@ pub(crate) async fn run(
                             return;
                         }
                     }
-                    Ok(None) => break "the broker ended the stream".to_owned(),
+                    Ok(None) => break BROKER_DISCONNECTED.to_owned(),
                     Err(status) => break describe_status(&status),
                 }
             }

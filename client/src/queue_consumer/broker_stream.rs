@@ -6,7 +6,7 @@ use super::{AcknowledgeError, QueueContext, QueueDelivery, QueueError};
 use crate::admin::queue_stub;
 use crate::clock;
 use crate::cluster::{Backoff, refusal};
-use crate::connection::{describe_status, final_refusal};
+use crate::connection::{BROKER_DISCONNECTED, describe_status, final_refusal};
 use crate::consumer::chunk;
 use crate::error::ErrorCode;
 use crate::limits::{QUEUE_ACKNOWLEDGEMENTS_IN_FLIGHT_MAX, QUEUE_EARLY_MARGIN_MS, QUEUE_FETCH_WAIT_MS};
@@ -47,7 +47,7 @@ pub(super) async fn run(
         if partitions.has_changed().is_err() {
             return failure.map_or(Ok(()), Err);
         }
-        tracing::debug!(address, cause, "a queue consumer's stream ended");
+        tracing::debug!(address, cause, "a queue consumer lost a broker connection; it reconnects by itself");
         if let Some(refusal) = ended.err().as_ref().and_then(final_refusal) {
             shared.report(QueueError::Refused { group: shared.group.clone(), refusal });
         }
@@ -149,7 +149,7 @@ impl<'a> BrokerStream<'a> {
                     }
                 }
                 reply = replies.message() => {
-                    match reply?.ok_or_else(|| Status::unavailable("the broker ended the stream"))?.reply {
+                    match reply?.ok_or_else(|| Status::unavailable(BROKER_DISCONNECTED))?.reply {
                         Some(Reply::Fetched(fetched)) => self.on_fetched(fetched),
                         Some(Reply::Acknowledged(acknowledged)) => self.on_acknowledged(acknowledged),
                         None => {}
@@ -222,7 +222,7 @@ impl<'a> BrokerStream<'a> {
             }
             if let Some(offset) = missing {
                 let reason =
-                    corruption.unwrap_or_else(|| "the broker locked the record but did not send it".into());
+                    corruption.unwrap_or_else(|| "the record is missing from the broker's response".into());
                 let (topic, partition) = (topic.to_string(), PartitionIndex(partition.1));
                 self.shared.report(QueueError::Corrupt { topic, partition, offset, reason });
             }
@@ -241,8 +241,8 @@ impl<'a> BrokerStream<'a> {
             inbox.has_warned_of_due_time = true;
             tracing::warn!(
                 group = self.shared.group,
-                "a delayed record was delivered before its due time. To enable delays, set the share group's config \
-                 raftline.due.header to {DUE_HEADER}"
+                "a delayed record was delivered before its due time. To enable delays, set \
+                 `raftline.due.header={DUE_HEADER}` in the share group's configs."
             );
         }
         inbox.deliveries.extend(deliveries);
@@ -257,7 +257,8 @@ impl<'a> BrokerStream<'a> {
             for command in std::mem::replace(&mut self.queued, rest) {
                 let key = (command.lock.partition.clone(), command.lock.offset);
                 if self.held.get(&key) != Some(&command.lock.fetch) {
-                    self.confirm(command, Err(AcknowledgeError::lock_lost("the record was delivered again")));
+                    let reason = "this delivery's lock on the record has already ended".to_owned();
+                    self.confirm(command, Err(AcknowledgeError::LockLost { reason }));
                     continue;
                 }
                 let is_final = command.kind != AcknowledgementType::Renew;
@@ -313,7 +314,7 @@ impl<'a> BrokerStream<'a> {
         self.commands.1.close();
         self.give_back(|_| true);
         for command in std::mem::take(&mut self.unconfirmed).into_values().flatten() {
-            let reason = format!("the connection ended before the broker answered ({cause})");
+            let reason = format!("no answer arrived ({cause})");
             self.confirm(command, Err(AcknowledgeError::OutcomeUnknown { reason }));
         }
         while let Some(command) = self.queued.pop().or_else(|| self.commands.1.try_recv().ok()) {

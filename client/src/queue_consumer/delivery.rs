@@ -176,10 +176,10 @@ impl Command {
         if let Some(confirmation) = self.confirmation
             && let Err(Err(error)) = confirmation.send(result)
         {
-            tracing::debug!(%error, offset = self.lock.offset, "a record may be delivered again");
+            tracing::debug!(offset = self.lock.offset, "{error}");
         }
     }
 }
 
 /// The cause of a lost lock whose stream has ended.
-pub(super) const STREAM_ENDED: &str = "the consumer was closed, or its connection to the broker broke";
+pub(super) const STREAM_ENDED: &str = "the consumer's connection to the broker has ended";

@@ -1,6 +1,6 @@
 //! The errors of a queue consumer.
 
-use crate::error::{ErrorCode, Refusal};
+use crate::error::{ErrorCode, Refusal, cause_only};
 use raftline_proto::ids::{Offset, PartitionIndex};
 
 /// An error from [`QueueConsumer::next`](super::QueueConsumer::next). Leader changes and broken connections are retried
@@ -17,8 +17,8 @@ pub enum QueueError {
     },
     /// Records could not be decoded. They were released, so the group gives up on them at its delivery limit.
     #[error(
-        "the record at offset {offset} of topic `{topic}` partition {partition} cannot be decoded ({reason}), so it \
-         was released for redelivery. Check the broker's log output"
+        "the record at offset {offset} of topic `{topic}` partition {partition} could not be read, so it \
+         was released for redelivery. If this repeats, check the broker's log output. Cause: {reason}"
     )]
     Corrupt {
         topic: String,
@@ -41,10 +41,14 @@ pub enum QueueError {
 #[non_exhaustive]
 pub enum AcknowledgeError {
     /// The consumer no longer holds the lock, which has expired or has ended with a leader change or a connection.
-    #[error("the acknowledgement had no effect: {reason}")]
+    #[error("the acknowledgement had no effect, so expect the record to be delivered again. Cause: {reason}")]
     LockLost { reason: String },
     /// The request was sent, but its result is unknown.
-    #[error("the acknowledgement may or may not have taken effect: {reason}")]
+    #[error(
+        "the acknowledgement may or may not have taken effect, so be prepared to receive the record again. \
+         Cause: {}",
+        cause_only(reason)
+    )]
     OutcomeUnknown { reason: String },
     /// The broker rejected the request, for example because a permission is missing. The record stays locked until its
     /// lock expires.
@@ -67,7 +71,7 @@ impl AcknowledgeError {
     }
 
     pub(super) fn lock_lost(cause: &str) -> Self {
-        Self::LockLost { reason: format!("{cause}, so this consumer lost its lock on the record") }
+        Self::LockLost { reason: format!("{cause}, which ended this consumer's lock on the record") }
     }
 
     pub(super) fn stopped() -> Self {

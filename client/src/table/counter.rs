@@ -34,7 +34,8 @@ impl Sequence {
             if last < size {
                 return Err(self.table.invalid_counter(
                     &self.key,
-                    "the key's value is negative, so it cannot be used to generate ids",
+                    "the key's value is negative, so it cannot be used to generate ids. Use another key, \
+                     or set this one to the highest id in use",
                 ));
             }
             self.reserved = Some((last - size + 1).unsigned_abs()..=last.unsigned_abs());
@@ -76,8 +77,7 @@ impl Table {
                 return Ok(sum);
             }
             let Some(left) = time_left(deadline) else {
-                let last_failure =
-                    "another client changed the key between this client's read and its write".to_owned();
+                let last_failure = super::error::CONTENDED.to_owned();
                 return Err(TableError::TimedOut {
                     table: self.name.to_string(),
                     action,

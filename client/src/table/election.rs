@@ -55,7 +55,7 @@ impl Election {
 ///
 /// A leader that was paused may still act after it has been replaced, just as the holder of a [`Lock`] may.
 #[derive(Debug)]
-#[must_use = "dropping the leadership resigns"]
+#[must_use = "keep this value while you lead: dropping it gives up the leadership"]
 pub struct Leadership(Lock);
 
 impl Leadership {
@@ -66,8 +66,16 @@ impl Leadership {
     pub async fn proclaim(&self, value: impl Into<Bytes>) -> Result<(), TableError> {
         let put = Operation::put_with_lease(self.0.key(), value, self.0.lease().id());
         let txn = Txn::new().when(self.fence()).then(put);
-        let outcome =
-            self.0.table.execute("publish the election leader's value", Resend::IfNotExecuted, txn).await?;
+        let outcome = self
+            .0
+            .table
+            .execute(
+                "update the value that this election leader \
+                publishes",
+                Resend::IfNotExecuted,
+                txn,
+            )
+            .await?;
         if outcome.succeeded { Ok(()) } else { Err(self.0.lost_error()) }
     }
 

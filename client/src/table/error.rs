@@ -2,7 +2,7 @@
 
 use super::Revision;
 use crate::clock::format_duration;
-use crate::error::Refusal;
+use crate::error::{Refusal, cause_only};
 use std::time::Duration;
 
 /// An error from a table, or from a lease, lock or election in it. A failed write has changed nothing, unless the error
@@ -17,8 +17,8 @@ pub enum TableError {
     NotFound { table: String },
     /// The name belongs to an ordinary topic, or to a table for another API.
     #[error(
-        "`{table}` is an ordinary topic, or a table for a different API (etcd or Redis) than this request uses. \
-         `raftline table list` shows the tables and their kinds"
+        "`{table}` exists, but is not the kind of table that this request needs. `raftline table list` \
+         shows whether it is an etcd or a Redis table. If it is not listed, it is an ordinary topic"
     )]
     NotATable { table: String },
     /// The table has discarded the history that a scan or watch needs.
@@ -44,9 +44,8 @@ pub enum TableError {
     LeaseEnded { table: String },
     /// A holder or waiter lost its place in a lock or election, because its lease ended or its key was deleted.
     #[error(
-        "this client lost its place in the lock or election `{name}` in table `{table}`, because the client's lease \
-         ended or its lock key was deleted. Try again. If this process or the cluster was stalled, use a longer \
-         lease TTL"
+        "this client lost its place as holder or waiter of `{name}` in table `{table}`. Its lease has \
+         ended, unless someone deleted its key. Try again, and use a longer lease TTL if this repeats"
     )]
     LockLost {
         table: String,
@@ -70,9 +69,10 @@ pub enum TableError {
     },
     /// The request did not succeed before the timeout. It is safe to repeat.
     #[error(
-        "the request to {action} in table `{table}` timed out after {}: check `raftline cluster health`. Last \
-         attempt: {last_failure}",
-        format_duration(*waited)
+        "the request to {action} in table `{table}` timed out after {}. Last attempt: {}{}",
+        format_duration(*waited),
+        cause_only(last_failure),
+        health_hint(last_failure)
     )]
     TimedOut {
         table: String,
@@ -85,8 +85,9 @@ pub enum TableError {
     },
     /// A write got no answer. It may have taken effect, or may still do so.
     #[error(
-        "the request to {action} in table `{table}` may or may not have taken effect. Read the keys to find out \
-         before you retry. Cause: {last_failure}"
+        "the request to {action} in table `{table}` may or may not have taken effect. Before you retry, \
+         read back the data that it should have changed. Cause: {}",
+        cause_only(last_failure)
     )]
     OutcomeUnknown {
         table: String,
@@ -95,4 +96,14 @@ pub enum TableError {
         /// Why the attempt failed.
         last_failure: String,
     },
+}
+
+/// The last failure of an increment that kept losing the race for its key.
+pub(super) const CONTENDED: &str =
+    "another client changed the key first. Try again, or let fewer clients update this counter at once";
+
+/// Suggests a health check, unless the failure has its own advice.
+fn health_hint(last_failure: &str) -> &'static str {
+    let has_advice = last_failure == CONTENDED || last_failure.contains("raftline cluster health");
+    if has_advice { "" } else { ". Check `raftline cluster health`" }
 }

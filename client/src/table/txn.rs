@@ -223,7 +223,8 @@ impl TxnOutcome {
 
 /// The result of [`Table::compare_and_swap`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[must_use = "the value may not have been written"]
+#[must_use = "check for `Swap::Conflict`, which means that the key had changed and the new value was not \
+    written"]
 pub enum Swap {
     /// The new value was written at this revision.
     Written(Revision),

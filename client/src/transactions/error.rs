@@ -1,7 +1,9 @@
 //! The errors of transactions.
 
 use crate::clock::format_duration;
-use crate::error::{AdminError, CommitError, DeliveryError, ErrorCode, GroupConsumeError, SendError};
+use crate::error::{
+    AdminError, CommitError, DeliveryError, ErrorCode, GroupConsumeError, SendError, cause_only,
+};
 use std::time::Duration;
 
 /// An error from a [`TransactionalProducer`](crate::TransactionalProducer) or a [`Pipeline`](crate::Pipeline). Only
@@ -26,16 +28,21 @@ pub enum TransactionError {
         timeout: Duration,
     },
     /// A part of the transaction failed, so it cannot commit. Abort or drop it.
-    #[error("the transaction must be aborted: {0}")]
+    #[error("the transaction must be aborted, then repeated. Cause: {}", .0.summary())]
     MustAbort(AbortCause),
     /// The transaction was aborted instead of committed.
-    #[error("the transaction was aborted instead of committed: {0}")]
+    #[error(
+        "the transaction was aborted instead of committed, so none of it took effect. You can repeat it in \
+         a new transaction. Cause: {}",
+        .0.summary()
+    )]
     Aborted(AbortCause),
     /// The commit got no definite answer. The transaction is either committed in all its partitions, or is aborted in
     /// all of them before the next one begins.
     #[error(
-        "whether the transaction was committed is unknown, so repeating it could duplicate its records. Cause: \
-         {last_failure}"
+        "whether the transaction was committed is unknown, so repeating it could duplicate its records. To \
+         find out, call `begin` again, then look for the records with a read_committed consumer. Cause: {}",
+        cause_only(last_failure)
     )]
     OutcomeUnknown {
         /// Why the last attempt failed.
@@ -63,7 +70,10 @@ pub enum AbortCause {
     #[error(transparent)]
     Offsets(CommitError),
     /// A call that adds offsets was cancelled.
-    #[error("a call that adds offsets to the transaction was cancelled")]
+    #[error(
+        "the application dropped a `send_offsets` or `send_member_offsets` future before it finished, so \
+         the transaction may lack those offsets"
+    )]
     Cancelled,
     /// The coordinator rejected the commit, or no attempt reached it.
     #[error(transparent)]
@@ -71,6 +81,20 @@ pub enum AbortCause {
 }
 
 impl AbortCause {
+    /// Describes the cause without a record's own outcome, which no longer matters once the transaction aborts.
+    fn summary(&self) -> String {
+        match self {
+            Self::Delivery(
+                DeliveryError::TimedOut { topic, partition, last_failure, .. }
+                | DeliveryError::OutcomeUnknown { topic, partition, last_failure },
+            ) => format!(
+                "topic `{topic}` partition {partition} did not acknowledge a record. Last attempt: {}",
+                cause_only(last_failure)
+            ),
+            other => other.to_string(),
+        }
+    }
+
     /// Returns whether a broker reported that the producer's epoch is outdated.
     pub(super) fn is_fencing(&self) -> bool {
         match self {

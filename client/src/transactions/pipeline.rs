@@ -39,7 +39,8 @@ pub struct Pipeline {
 
 /// Consumed records, and the transaction for their results. Dropping it aborts the transaction.
 #[derive(Debug)]
-#[must_use = "a batch that is dropped without `commit` is aborted and returned again"]
+#[must_use = "call `commit`: otherwise the transaction is aborted, and `next_batch` returns these records \
+    again"]
 pub struct PipelineBatch<'a> {
     records: Vec<ConsumedRecord>,
     transaction: Transaction<'a>,

@@ -46,7 +46,10 @@ async fn readers_pass_markers_and_stop_at_an_open_transaction() {
         assert_eq!(run("consume t --until-end --isolation read-committed --group g"), "committed\n");
         assert_eq!(run("group export g"), "t,0,4\n", "the group has passed the markers");
         let explained = |line| broker.json(&words(line), b"")["sentence"].to_string();
-        assert!(explained("explain lag g").contains("no members, and the open transaction of"));
+        assert!(explained("explain lag g").contains(
+            "no members, so start its consumers. In addition, the \
+            open transaction of"
+        ));
 
         for (transactions, offsets, next) in [("all", vec![0, 2, 4], ":5"), ("committed", vec![0], ":4")] {
             let page = console(&broker, &format!("records?name=t&from=start&transactions={transactions}"));
@@ -111,7 +114,7 @@ async fn operator_lists_describes_and_aborts_a_transaction() {
         let in_partition =
             format!("transaction abort --topic t --partition 0 --producer-id {}", listed[0]["producer_id"]);
         let refusal = broker.refused(&words(&in_partition), b"");
-        assert!(refusal.contains("coordinator still tracks that transaction"), "{refusal}");
+        assert!(refusal.contains("still has an active transaction"), "{refusal}");
         for line in [
             "transaction list".to_owned(),
             format!("transaction describe {ID}"),

@@ -28,14 +28,14 @@ pub(super) fn of_table(error: TableError) -> Status {
         TableError::OutcomeUnknown => (
             Code::Unavailable,
             "etcdserver: request timed out",
-            "the table's leader did not answer, so the request may or may not have taken effect: read the keys to \
-             find out",
+            "the table's leader did not answer. The outcome is unknown: read the keys to see whether the \
+             request took effect",
         ),
         TableError::Unavailable => (
             Code::Unavailable,
             NO_LEADER,
-            "the request had no effect, because the table has no leader that can serve it: try again, and check \
-             `raftline cluster health` if that fails too",
+            "the table has no leader that can serve requests, so this one had no effect. If retries fail \
+             too, run `raftline cluster health`",
         ),
         TableError::EmptyKey => invalid("etcdserver: key is not provided", "a key must not be empty"),
         TableError::KeyNotFound => invalid(
@@ -54,8 +54,9 @@ pub(super) fn of_table(error: TableError) -> Status {
         ),
         TableError::TooManyOperations => invalid(
             "etcdserver: too many operations in txn request",
-            "the transaction is too large: split it. It may have 128 comparisons, and 128 operations in \
-             each branch. With nested transactions, the total may not exceed 1,024",
+            "the transaction is too large: split it. The limits are 128 comparisons, 128 operations on \
+             success and 128 on failure. Including nested transactions, it may have 1,024 comparisons and \
+             operations in total",
         ),
         TableError::DuplicateKey => invalid(
             "etcdserver: duplicate key given in txn request",
@@ -126,7 +127,10 @@ pub(crate) fn of_opening(name: &str, error: OpenError) -> Status {
         OpenError::NotATable => status(
             Code::FailedPrecondition,
             "etcdserver: not capable",
-            &format!("the topic `{shown}` exists, but is not a table for this API: use another table name"),
+            &format!(
+                "the table name `{shown}` belongs to an ordinary topic or to a table of another kind (etcd \
+                 or Redis). Choose a table from `raftline table list`"
+            ),
         ),
         OpenError::Topic(TopicError::Unknown) => status(
             Code::NotFound,
@@ -137,7 +141,7 @@ pub(crate) fn of_opening(name: &str, error: OpenError) -> Status {
         OpenError::Topic(TopicError::Refused(refused))
             if !matches!(refused.reason, Reason::NotLeader | Reason::Busy | Reason::OutcomeUnknown) =>
         {
-            let text = format!("the table `{shown}` cannot be created: {}", refused.text);
+            let text = format!("the topic that stores table `{shown}` cannot be created: {}", refused.text);
             status(Code::FailedPrecondition, &text, &text)
         }
         OpenError::Topic(why) => status(Code::Unavailable, NO_LEADER, &no_topic(name, why).message),
@@ -172,5 +176,8 @@ pub(super) fn stopping() -> Status {
 
 /// Returns the error for an answer of the wrong type, which only a bug can cause.
 pub(super) fn unexpected() -> Status {
-    Status::internal("internal error: the table's answer does not match the request")
+    Status::internal(
+        "internal error: the broker produced the wrong kind of result for this request. Please report it \
+         with `raftline debug bundle`",
+    )
 }

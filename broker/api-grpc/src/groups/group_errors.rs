@@ -1,6 +1,6 @@
 //! Converts the group coordinator's errors into gRPC errors.
 
-use crate::errors::{display_name, error, rejection};
+use crate::errors::{OUTCOME_UNKNOWN, display_name, error, rejection};
 use raftline_machines::consumer_groups::types::GroupError;
 use raftline_proto::api::{Error, ErrorCode};
 use raftline_services::groups::no_group_coordinator;
@@ -13,16 +13,17 @@ pub(super) fn refusal(group: &str, found: &GroupError) -> Error {
         GroupError::CoordinatorLoadInProgress => error(
             ErrorCode::Busy,
             format!(
-                "the request had no effect, because the coordinator of group `{group}` is starting or \
-                 overloaded, or the brokers' disks are full. Try again in a moment. If this persists, run \
-                 `raftline cluster health`"
+                "the coordinator of group `{group}` cannot accept requests at the moment. Try again. If \
+                 this persists, run `raftline cluster health` to see whether brokers are overloaded or \
+                 their disks are full"
             ),
         ),
         GroupError::CoordinatorNotAvailable => error(
             ErrorCode::TimedOut,
             format!(
-                "the change to group `{group}` may or may not have been written, because the write timed out \
-                 or the brokers' disks are full. Try again. If this persists, run `raftline cluster health`"
+                "the coordinator of group `{group}` could not confirm the write. If this persists, run \
+                 `raftline cluster health` to see whether brokers are down or their disks are full. \
+                 {OUTCOME_UNKNOWN}: try again"
             ),
         ),
         GroupError::GroupIdNotFound => not_found(&group),

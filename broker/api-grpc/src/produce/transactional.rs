@@ -72,11 +72,22 @@ pub(super) fn producer(
         // A waiting batch keeps its id in memory, where no budget counts it.
         _ if id.len() > ID_BYTES_MAX => return Err(errors::transaction(id, TransactionError::InvalidId)),
         (false, false, Some(stamp)) => return Ok(Some(Producer { id: stamp.id, epoch: stamp.epoch })),
-        (true, false, _) => "the request has a transactional id, but the batch is not transactional",
-        (false, true, _) => "the batch is transactional, but the request has no transactional id",
-        (false, false, None) => "the batch is transactional, but has no producer id",
+        (true, false, _) => {
+            "the request has a transactional id, but the batch is not transactional. Set the batch's \
+             transactional flag, or omit the id"
+        }
+        (false, true, _) => {
+            "the batch is transactional, but the request has no transactional id. Add the id to the request"
+        }
+        (false, false, None) => "the batch is transactional, but has no producer id. Set one in its header",
     };
-    Err(errors::error(ErrorCode::InvalidBatch, format!("the batch for {place} was rejected: {cause}")))
+    Err(errors::error(
+        ErrorCode::InvalidBatch,
+        format!(
+            "the batch for {place} was rejected, because \
+        {cause}"
+        ),
+    ))
 }
 
 impl ProduceReader {

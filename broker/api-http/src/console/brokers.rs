@@ -169,6 +169,10 @@ fn partitions(image: &MetadataImage) -> impl Iterator<Item = (&str, u32, &Partit
 
 fn find_broker(viewer: &Viewer, query: &ViewQuery) -> Result<NodeId, HttpError> {
     let node = query.number.and_then(|node| node.try_into().ok()).map(NodeId);
-    node.filter(|node| viewer.broker.view.image().brokers.contains_key(node))
-        .ok_or_else(|| not_found("the parameter `number` is not the id of a broker"))
+    node.filter(|node| viewer.broker.view.image().brokers.contains_key(node)).ok_or_else(|| {
+        not_found(match query.number {
+            Some(id) => format!("the cluster has no broker {id}"),
+            None => "the request names no broker: add the query parameter number=BROKER_ID".to_owned(),
+        })
+    })
 }

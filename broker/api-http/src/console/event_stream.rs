@@ -97,11 +97,12 @@ async fn send_updates(
 /// they do to a request.
 async fn refresh(view: ConsoleView, viewer: &Viewer, query: &mut ViewQuery) -> Result<String, HttpError> {
     let (broker, mut context) = (&viewer.broker, Arc::clone(&viewer.context));
-    let _admitted = broker
-        .admission
-        .admit_after_throttle(&mut context)
-        .await
-        .map_err(|_| unavailable("the broker no longer accepts this session's requests"))?;
+    let _admitted = broker.admission.admit_after_throttle(&mut context).await.map_err(|_| {
+        unavailable(
+            "this page stopped updating, because a custom access check on this broker denied the \
+                 request. Ask the broker's administrator for access, then reload the page",
+        )
+    })?;
     broker.admission.require_declared(&context, viewer.right, None)?;
     broker.admission.metered(&context, view(viewer, query)).await
 }

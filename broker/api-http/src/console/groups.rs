@@ -200,8 +200,17 @@ pub(super) async fn committed(viewer: &Viewer, group: &str) -> Result<GroupProgr
         partitions: None,
         require_stable: false,
     };
-    let Ok(GroupResponse::Offsets(offsets)) = ask(viewer, GroupRequest::OffsetFetch(fetch)).await? else {
-        return Err(unavailable("the group's coordinator cannot return offsets at the moment"));
+    let offsets = match ask(viewer, GroupRequest::OffsetFetch(fetch)).await? {
+        Ok(GroupResponse::Offsets(offsets)) => offsets,
+        Ok(_) => {
+            return Err(unavailable(
+                "internal error: the group's offsets could not be read. Please report it with `raftline \
+                 debug bundle`",
+            ));
+        }
+        Err(error) => {
+            return Err(unavailable(format!("the group's offsets could not be read: {}", error.message())));
+        }
     };
     let shown = offsets
         .into_iter()

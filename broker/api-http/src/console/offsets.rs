@@ -111,7 +111,10 @@ pub(super) async fn commit(Action(viewer, query): Action, body: Body<NewOffsets>
     let GroupResponse::Partitions(outcomes) =
         groups::change(&viewer, GroupRequest::OffsetCommit(commit), change).await?
     else {
-        return Err(unavailable("the group's coordinator sent an unexpected response"));
+        return Err(unavailable(
+            "internal error: the offsets may or may not have been reset. Reload the page to check them, \
+             and please report this with `raftline debug bundle`",
+        ));
     };
     match outcomes.into_iter().find_map(|it| Some((it.topic_partition, it.error?))) {
         Some((TopicPartition { topic, partition }, error)) => {
@@ -160,8 +163,8 @@ fn position(query: &ViewQuery) -> Result<BrowseFrom, HttpError> {
         ("offset", Some(offset)) => Ok(BrowseFrom::Offset(offset)),
         ("time", Some(time)) => Ok(BrowseFrom::Time(time.try_into().unwrap_or(i64::MAX))),
         _ => Err(HttpError::malformed(
-            "the parameter `from` must be start, end, offset or time. The values offset and time also need the \
-             parameter `number`",
+            "the position is invalid. Use from=start, from=end, from=offset&number=OFFSET or \
+             from=time&number=UNIX_MILLISECONDS",
         )),
     }
 }

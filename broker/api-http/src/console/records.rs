@@ -88,8 +88,10 @@ pub(super) async fn records(viewer: &Viewer, query: &mut ViewQuery) -> ViewResul
         cursor = chosen.iter().map(|(_, record)| (record.group.0, BrowseFrom::Offset(0))).collect();
     }
     if !query.filter.is_empty() && matches!(beginning, BrowseFrom::Last(1..)) {
-        remarks.push(format!("Only the last {records_max} offsets of each partition were searched. To search all records, read \
-         from the start."));
+        remarks.push(format!(
+            "Only the newest page was searched: the last {records_max} offsets of each partition. To \
+             search all records, start at the oldest record (from=start)."
+        ));
     }
     let (outlook, mut by_leader) = (viewer.broker.liveness.snapshot(), BTreeMap::<_, VecDeque<_>>::new());
     for (partition, record) in chosen {
@@ -148,11 +150,17 @@ pub(super) async fn messages(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     let ranges = ranges.collect::<Option<BTreeMap<_, _>>>().filter(|all| all.len() <= BROWSED_PARTITIONS_MAX);
     let ranges = ranges.ok_or_else(|| {
         HttpError::malformed(format!(
-            "`ranges` must list 1 to {BROWSED_PARTITIONS_MAX} items PARTITION:FROM:UP_TO"
+            "the parameter `ranges` must list 1 to {BROWSED_PARTITIONS_MAX} offset ranges, separated by \
+             commas. Write each as PARTITION:FIRST_OFFSET:END_OFFSET (end excluded), for example 0:100:200"
         ))
     })?;
     if query.topic_id()?.is_some_and(|id| id != topic.id) {
-        return Err(HttpError::new(StatusCode::CONFLICT, 409, "the topic was deleted and recreated"));
+        return Err(HttpError::new(
+            StatusCode::CONFLICT,
+            409,
+            "reading stopped, because the topic was deleted and recreated. Reload the page to read the new \
+             topic",
+        ));
     }
     let (outlook, mut by_leader) = (viewer.broker.liveness.snapshot(), BTreeMap::<_, VecDeque<_>>::new());
     for (&partition, range) in &ranges {
@@ -205,8 +213,8 @@ fn beginning(query: &ViewQuery, records_max: usize) -> Result<BrowseFrom, HttpEr
         ("time", Some(time)) => BrowseFrom::Time(time.try_into().unwrap_or(i64::MAX)),
         _ => {
             return Err(HttpError::malformed(
-                "the parameter `from` must be latest, start, end, offset or time. The values offset and time \
-                 also need the parameter `number`",
+                "the position is invalid. Use from=latest (the newest records), from=start, from=end (only \
+                 future records), from=offset&number=OFFSET or from=time&number=UNIX_MILLISECONDS",
             ));
         }
     })
@@ -270,7 +278,11 @@ async fn scan_first(
     let (excerpts, batches): (Vec<Result<Excerpt, String>>, _) =
         viewer.broker.inspection.inquire(leader.ok_or("the partition has no leader")?, inquiry).await?;
     if !(1..=scans.len()).contains(&excerpts.len()) {
-        return Err("the partition's leader sent an unexpected response".to_owned());
+        return Err(
+            "internal error. Reload the page. If this repeats, please report it with `raftline debug \
+             bundle`"
+                .to_owned(),
+        );
     }
     let (mut batches, mut outcomes) = (batches.into_iter(), ScanOutcomes::new());
     for (scan, excerpt) in scans.drain(..excerpts.len()).zip(excerpts) {

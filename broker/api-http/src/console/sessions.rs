@@ -117,7 +117,8 @@ pub(super) async fn log_in(Extension(viewer): Extension<Viewer>) -> Result<Respo
         HttpError::malformed(if viewer.identity.policy.sasl {
             "the login failed, because the request has no Authorization header"
         } else {
-            "the login failed, because SASL is not enabled on this listener"
+            "this listener does not use passwords or tokens, because SASL is not enabled on it. Open the \
+             console without logging in"
         })
     };
     let (mut login, clock) = (viewer.login.clone().ok_or_else(lacking)?, viewer.broker.clock);

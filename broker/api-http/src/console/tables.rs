@@ -219,10 +219,12 @@ async fn ask(
     query: &ViewQuery,
     request: TableOperation,
 ) -> Result<Outcome, HttpError> {
-    let group = broker
-        .tables
-        .find(&query.name)
-        .map_err(|_| not_found(format!("{} is not an etcd table", query.name)))?;
+    let group = broker.tables.find(&query.name).map_err(|_| {
+        not_found(format!(
+            "there is no etcd table named {}. `raftline table list` shows the tables and their kinds",
+            query.name
+        ))
+    })?;
     let answer = Box::pin(broker.tables.ask(group, request, None)).await;
     answer.map_err(|error| {
         unavailable(format!("the table could not be read ({}): try again", error.as_str_name()))
@@ -240,5 +242,8 @@ fn shortened(bytes: &[u8]) -> Option<String> {
 }
 
 fn unexpected() -> HttpError {
-    unavailable("the table sent an unexpected response")
+    unavailable(
+        "internal error: the table could not be read. Reload the page. If this repeats, please report it \
+         with `raftline debug bundle`",
+    )
 }

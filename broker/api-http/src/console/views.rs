@@ -141,11 +141,12 @@ pub(super) async fn subject(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
 }
 
 pub(super) async fn schema(Viewer { broker, context, .. }: &Viewer, query: &ViewQuery) -> ViewResult {
-    let id = query
-        .number
-        .and_then(|id| id.try_into().ok())
-        .map(SchemaId)
-        .ok_or_else(|| not_found("`number` is not a schema id"))?;
+    let id = query.number.and_then(|id| id.try_into().ok()).map(SchemaId).ok_or_else(|| {
+        not_found(
+            "the request has no valid schema id: set the query parameter \
+            number=SCHEMA_ID",
+        )
+    })?;
     broker.admission.require_schema(context, [("", id)])?;
     let (definition, used) = broker.schemas.decoder_definition(id).await?;
     broker.admission.require_references(context, &used)?;

@@ -142,7 +142,8 @@ async fn forward<T: DeserializeOwned>(
     let answer = viewer.broker.inspection.inquire(leader, write).await;
     answer.map(|(outcome, _)| outcome).map_err(|why| match &*why {
         OTHER_VERSION => WriteFailure::Rejected(format!(
-            "the partition's leader, broker {leader}, runs another version of Raftline"
+            "the partition's leader, broker {leader}, runs another version of Raftline, which is \
+             incompatible with this request. Try again when all brokers run the same version"
         )),
         _ => WriteFailure::Unknown,
     })
