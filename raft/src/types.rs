@@ -445,8 +445,9 @@ impl fmt::Display for Alarm {
             Self::TruncateCommitted { from, commit } => write!(
                 formatter,
                 "this replica refused to let the leader overwrite its log from entry {from}, because the \
-                 log is committed through entry {commit}. This means that other replicas have lost \
-                 acknowledged entries. To find the cause, look at the other brokers' disks for errors"
+                 log is committed through entry {commit}. Other replicas have lost acknowledged entries. \
+                 Back up this broker's data directory, which may hold the only copy. Then look at the \
+                 other brokers' disks for errors, and see docs/recovery.md"
             ),
             Self::MatchPastEnd { node, claimed, last } => write!(
                 formatter,
@@ -470,7 +471,8 @@ impl fmt::Display for Alarm {
             Self::NoTermLeft { term } => write!(
                 formatter,
                 "this replica can no longer be elected, because its Raft term {term} is the highest \
-                 possible. Only a faulty broker can raise the term that far"
+                 possible. This indicates a bug: report it with `raftline debug bundle`. To keep writing, \
+                 move the data to a new topic"
             ),
             Self::MalformedAppend { from, entry } => write!(
                 formatter,

@@ -6,9 +6,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 /// The operator advice that is appended to messages about a corrupt log.
-pub const CORRUPTION_ADVICE: &str = "Check the disk for faults. Raftline normally repairs this replica from \
-    the others (docs/recovery.md). If it cannot and you have an intact copy, stop the broker, restore the \
-    file, and start the broker";
+pub const CORRUPTION_ADVICE: &str = "Check the disk for faults. If other replicas exist, Raftline repairs \
+    this one from them. Otherwise restore an intact copy of the log, and restart the broker";
 
 /// The reason why a log could not be opened. Nothing on disk was changed.
 #[derive(Debug, thiserror::Error)]
@@ -23,8 +22,7 @@ pub enum OpenError {
     /// Bytes that were known to be durable are corrupt or missing. They are not truncated, because they may have been
     /// acknowledged.
     #[error(
-        "{}: damaged at byte {at}, in data that was already fsynced ({reason}). Nothing was cut from the \
-         log, because that data may have been acknowledged. {CORRUPTION_ADVICE}",
+        "{}: damaged at byte {at}, in data that was already fsynced ({reason}). {CORRUPTION_ADVICE}",
         file.display()
     )]
     Corrupt {
@@ -102,8 +100,8 @@ pub enum Damage {
     Header(#[from] HeaderError),
     /// The segment continues after an entry that the log lacks, so an earlier segment is missing or corrupt.
     #[error(
-        "an earlier segment is missing or corrupt: this segment follows entry {} of term {}, which the log does not \
-         hold",
+        "an earlier segment is missing or corrupt, so the log lacks entry {} of term {}, which comes just \
+         before this file",
         previous.index, previous.term
     )]
     Detached {
@@ -112,10 +110,7 @@ pub enum Damage {
     },
     /// The log ends before the position known to have been fsynced, although none of its bytes is invalid. Data was
     /// zeroed or a segment is missing.
-    #[error(
-        "the log ends too early: either the rest of the file was zeroed, or a file is missing (the next \
-         segment or the write-ahead journal)"
-    )]
+    #[error("the log ends too early, because a file was deleted or partly zeroed")]
     Missing,
 }
 
@@ -179,7 +174,8 @@ pub struct AppendError {
 #[derive(Debug, thiserror::Error)]
 pub enum CompactionError {
     /// Only durable entries can be compacted.
-    #[error("cannot compact the log up to entry {through}, because it is fsynced only up to entry {}", durable.index)]
+    #[error("the newest entries are not fsynced yet (entry {through} is needed, entry {} is fsynced). No \
+        action is needed", durable.index)]
     NotDurable {
         /// The entry through which the log was to be compacted.
         through: Index,
@@ -193,8 +189,8 @@ pub enum CompactionError {
     #[error("the compaction was cancelled")]
     Cancelled,
     /// The log was trimmed or reset while the job ran.
-    #[error("{}: the compaction was abandoned, because this segment was deleted or replaced while the \
-        compaction ran", file.display())]
+    #[error("{}: the compaction was abandoned, because this segment was deleted or replaced meanwhile, for \
+        example by retention. No action is needed", file.display())]
     Changed {
         /// The segment file that was removed or replaced.
         file: PathBuf,
@@ -203,7 +199,7 @@ pub enum CompactionError {
     #[error("{}: {source}", file.display())]
     Io { file: PathBuf, source: io::Error },
     /// An input segment is corrupt.
-    #[error("{}: damaged at byte {at} ({reason})", file.display())]
+    #[error("{}: damaged at byte {at} ({reason}). {CORRUPTION_ADVICE}", file.display())]
     Corrupt {
         file: PathBuf,
         /// The offset within the file.

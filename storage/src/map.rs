@@ -218,7 +218,11 @@ fn handle_signal() -> io::Result<()> {
     if before.is_some() {
         Ok(())
     } else {
-        Err(io::Error::other("failed to install the SIGBUS handler that memory-mapped log files need"))
+        Err(io::Error::other(
+            "the operating system did not let the broker handle the signal SIGBUS, which \
+            it needs to read log files safely. Allow the sigaction system call in the broker's sandbox, \
+            and restart the broker",
+        ))
     }
 }
 

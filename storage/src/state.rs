@@ -125,18 +125,16 @@ pub enum StateError {
     /// the record.
     #[error(
         "{}: damaged at byte {at}, in a record that was fsynced: {reason}. This file stores the broker's \
-         votes in Raft elections. If you have an intact copy, restore the file. Otherwise start this broker \
-         again while the other brokers form a majority, so that it can rebuild the file with their help. If \
-         neither is possible, see docs/recovery.md",
+         votes in Raft elections. Rebuilding it needs a majority of the brokers, so start the others and \
+         then this one. If that is not possible, restore the file or see docs/recovery.md",
         file.display()
     )]
     Damaged { file: PathBuf, at: u64, reason: SlotError },
     /// The file was shortened, so the votes at its end are lost.
     #[error(
         "{}: the file was shortened, to {bytes} bytes. This file stores the broker's votes in Raft \
-         elections. If you have an intact copy, restore the file. Otherwise start this broker again while \
-         the other brokers form a majority, so that it can rebuild the file with their help. If neither is \
-         possible, see docs/recovery.md",
+         elections. Rebuilding it needs a majority of the brokers, so start the others and then this one. \
+         If that is not possible, restore the file or see docs/recovery.md",
         file.display()
     )]
     Shortened {

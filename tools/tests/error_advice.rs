@@ -44,9 +44,9 @@ fn restored_identity_file_can_be_adopted() {
     let kept = broker.data().join("identity.kept");
     std::fs::copy(&file, &kept).expect("copied");
     std::fs::remove_file(&file).expect("there");
-    assert_start_fails(&broker, &["no identity file", "--adopt-copy"]);
+    assert_start_fails(&broker, &["no identity file", "restore the file `identity`"]);
     std::fs::write(&file, b"nonsense").expect("written");
-    assert_start_fails(&broker, &["is damaged", "made since the broker's last start", "--adopt-copy"]);
+    assert_start_fails(&broker, &["is damaged", "newer than the broker's last successful start"]);
     std::fs::remove_file(&file).expect("there");
     std::fs::copy(&kept, &file).expect("copied");
     assert_start_fails(&broker, &["is a copy", "--adopt-copy"]);
@@ -83,7 +83,7 @@ fn restored_segment_reopens_the_replica() {
     std::fs::write(&file, bytes).expect("written");
     broker.start_no_wait(&[]);
     let health = broker.unhealthy("took its replica of t/0 offline");
-    assert!(health.contains("restore the file, and start the broker"), "{health}");
+    assert!(health.contains("restore an intact copy of the log, and restart"), "{health}");
     broker.kill();
     std::fs::rename(&kept, &file).expect("renamed");
     assert_intact(&mut broker, &[]);

@@ -155,7 +155,7 @@ fn last_of_three_brokers_is_recovered_and_the_others_rejoin_empty() {
     until_all_hold(&three, 2);
     three.kill(2);
     three.kill(3);
-    until_said("t/0: broker 1 has the offsets from 0 up to 2", || {
+    until_said("t/0: the copy on broker 1 is kept (offsets 0 up to 2", || {
         three.text(&["cluster", "recover", "--dry-run"])
     });
     assert!(three.typing(&["cluster", "recover"], "yes").contains("was not typed"));
@@ -327,7 +327,7 @@ fn voteless_replica_that_waits_for_a_lost_broker_can_be_recovered() {
     [4, 1].into_iter().for_each(|node| three.kill(node));
     flip(&three, 1, "shard-0/state", |_| Some(20));
     three.start_one(1, &[]);
-    until_said("broker 1 has the offsets from 0 up to 2", || {
+    until_said("the copy on broker 1 is kept (offsets 0 up to 2", || {
         three.text(&["partition", "recover", "t/0", "--dry-run"])
     });
     until_said("recovered: 1 of 1", || three.typing(&["partition", "recover", "t/0"], "accept data loss"));
@@ -492,7 +492,7 @@ fn only_copy_is_not_truncated_when_its_floor_and_votes_are_lost() {
     let segment = format!("groups/{}/0000000000000001.segment", placed[0]["group"]);
     flip(&three, node, &segment, |bytes| bytes.windows(5).position(|it| it == b"first"));
     three.start_one(node, &[]);
-    until_said("Nothing was cut", || three.log(node));
+    until_said("in data that was already fsynced", || three.log(node));
 }
 
 #[test]
@@ -515,7 +515,7 @@ fn only_copy_keeps_the_state_files_floor_when_the_floors_file_is_lost() {
         bytes[64..].fill(0);
         std::fs::write(&segment, bytes).expect("written");
         three.start_one(node, &shards);
-        until_said("Nothing was cut", || three.log(node));
+        until_said("in data that was already fsynced", || three.log(node));
     }
 }
 
@@ -572,7 +572,7 @@ fn with_a_damaged_last_copy() -> ThreeBrokers {
 #[test]
 fn partition_with_a_corrupt_last_copy_is_recreated_only_with_empty() {
     let three = with_a_damaged_last_copy();
-    until_said("--empty to recreate the partition", || {
+    until_said("--empty to recreate each partition", || {
         three.typing(&["partition", "recover", "--all"], "accept data loss")
     });
     let said = until_said("recovered: 1 of 1", || {

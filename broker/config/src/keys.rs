@@ -107,8 +107,9 @@ pub const KEYS: &[Key] = &[
     unset(
         "hostname-pattern",
         "PATTERN",
-        "Take the node id and the rack from the host name, unless other options set them. Examples: kafka-{id}, \
-         kafka-{id}.{rack}, and kafka-{id-1} for hosts that are numbered from 0",
+        "Take the node id and the rack from the host name, unless other options set them. Examples: \
+         kafka-{id} or kafka-{id}.{rack}. If hosts are numbered from 0, write kafka-{id-1}: host kafka-0 \
+         then gets node id 1",
     ),
     unset(
         "hostname",
@@ -144,8 +145,9 @@ pub const KEYS: &[Key] = &[
         "grpc",
         "[SCHEME://]HOST:PORT",
         "127.0.0.1:9192",
-        "gRPC listener for clients and brokers; port 0 picks a free port. SCHEME is tls, mtls, sasl, sasl+tls \
-         or sasl+mtls. Prefix SCHEME with optional+ to also accept clients without TLS or a login",
+        "gRPC listener for clients and brokers; port 0 picks a free port. SCHEME is tls, mtls, sasl, \
+         sasl+tls or sasl+mtls. To also accept clients without TLS or a login, write for example \
+         optional+tls://HOST:PORT",
     ),
     unset(
         "advertise-grpc",
@@ -241,8 +243,8 @@ pub const KEYS: &[Key] = &[
         default: None,
         dev_default: None,
         arity: Arity::Many,
-        help: "Id and gRPC address of a broker that forms the new cluster; repeat for every initial broker. A \
-            broker that is not in the list joins the cluster through these brokers [default: only this broker]",
+        help: "Id and gRPC address of one of a new cluster's initial brokers; repeat it for each of them. \
+            To add a broker later, use --join [default: only this broker]",
     },
     Key {
         name: "join",
@@ -259,16 +261,16 @@ pub const KEYS: &[Key] = &[
             "rejoin-after-removal",
             "",
             "false",
-            "Let this broker rejoin after it is removed from the cluster. Once removed, it waits to be \
-             stopped instead of exiting. At its next start, it renames its old data directory and joins \
-             with an empty one",
+            "Let this broker rejoin the cluster after being removed. On removal, the process stays idle \
+             instead of exiting. When you restart it, it renames its old data directory and joins as an \
+             empty broker",
         )
     },
     unset(
         "shards",
         "N",
-        "Number of threads that process partitions; can be changed on restart [default: one per CPU core, \
-         but 1 on a two-core machine]",
+        "Number of threads that process partitions; can be changed on restart [default: 1 with up to two \
+         CPU cores, otherwise one per core]",
     ),
     one("workers", "N", "2", "Number of network threads"),
     Key {
@@ -421,8 +423,8 @@ pub const KEYS: &[Key] = &[
         "replace-voter-after-ms",
         "MS",
         "300000",
-        "How long a broker that votes on metadata changes may be down before the controller gives its vote \
-         to another broker; 0 disables the replacement",
+        "How long a broker that votes on metadata changes may be down before another broker replaces it as \
+         a voter; 0 disables the replacement",
     ),
     one(
         "drain-timeout-ms",
@@ -469,8 +471,9 @@ pub const KEYS: &[Key] = &[
     unset(
         "peer-tls-name",
         "PATTERN",
-        "DNS name that identifies a broker's certificate, such as kafka-{id}.example.com. Without {id}, all \
-         brokers may share one certificate [default: only a raftline:// URI identifies a broker]",
+        "DNS name that each broker's certificate must have, such as kafka-{id}.example.com, where {id} is \
+         the node id. Without {id}, all brokers may share one certificate [default: certificates must have \
+         the URI raftline://CLUSTER/node/ID]",
     ),
     Key {
         arity: Arity::Many,
@@ -556,7 +559,8 @@ pub const KEYS: &[Key] = &[
         ..unset(
             "max-connection-rate",
             "[LISTENER=]N",
-            "Maximum new connections per second; for limits per address see `raftline quota`",
+            "Maximum new connections per second on each listener, or only on LISTENER. For limits per \
+             client address, see `raftline quota` [default: no limit]",
         )
     },
     one("log-format", "text|json", "text", "Log output format"),

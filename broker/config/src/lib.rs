@@ -187,6 +187,9 @@ pub enum ConfigError {
         /// A description of the valid values.
         expected: String,
     },
+    /// A well-formed value conflicts with another setting, or with this build.
+    #[error("`{key}` = `{value}` (from {origin}) cannot be used: {why}")]
+    Unusable { key: &'static str, value: String, origin: Origin, why: String },
     /// A required key is not set.
     #[error(
         "`{key}` is not set: give --{key}, set {variable} in the environment, or set `{key}` in the \
@@ -239,6 +242,9 @@ pub fn unknown_variable_warnings() -> Vec<String> {
     };
     keys::unknown_variables(names).into_iter().map(line).collect()
 }
+
+const NO_OTLP: &str = "this raftlined was built without trace export. Remove the option, or rebuild \
+    raftlined with `cargo build --features otlp`";
 
 fn cores() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
@@ -308,20 +314,16 @@ fn resolve(values: &Values, cores: usize) -> Result<Config, ConfigError> {
         disk_reserve_bytes: reader.size("disk-reserve", 0, 1 << 50)?,
         metrics_series_max: reader.number("metrics-series-max", 0, 10_000)?,
         trace_every: reader.number("trace-every", 0, 1_000_000_000)?,
-        otlp_endpoint: reader.optional(
-            "otlp-endpoint",
-            if cfg!(feature = "otlp") {
-                "http://HOST:PORT"
-            } else {
-                "no value, because this raftlined was built without --features otlp"
-            },
-            |text| {
+        otlp_endpoint: reader
+            .optional("otlp-endpoint", "http://HOST:PORT", |text| {
                 text.strip_prefix("http://")
                     .and_then(host_port)
                     .filter(|_| cfg!(feature = "otlp"))
                     .map(|_| text.to_owned())
-            },
-        )?,
+            })
+            .map_err(|error| {
+                if cfg!(feature = "otlp") { error } else { reader.unusable("otlp-endpoint", NO_OTLP) }
+            })?,
         values: values.clone(),
         timings: reader.timings()?,
         groups: reader.groups(security.acls)?,
@@ -448,7 +450,13 @@ impl Reader<'_> {
             }
         }
         if peers.len() > VOTERS_MAX {
-            return Err(self.invalid("peer", &format!("at most {VOTERS_MAX} brokers")));
+            return Err(self.invalid(
+                "peer",
+                &format!(
+                    "at most {VOTERS_MAX} initial brokers. Add more \
+                brokers afterwards with --join"
+                ),
+            ));
         }
         Ok(Some(peers))
     }
@@ -507,7 +515,10 @@ impl Reader<'_> {
 
     /// Reads an address that clients can connect to: neither a wildcard nor port 0.
     fn advertised(&self, key: &'static str, example: &str) -> Result<Option<String>, ConfigError> {
-        let rule = format!("a HOST:PORT that clients can connect to, such as {example}");
+        let rule = format!(
+            "a HOST:PORT that clients can connect to, such as {example}. The wildcard host \
+            (such as 0.0.0.0) and port 0 cannot be advertised"
+        );
         self.optional(key, &rule, |text| {
             host_port(text).filter(|text| !is_wildcard(text) && !text.ends_with(":0"))
         })

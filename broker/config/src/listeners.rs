@@ -30,13 +30,16 @@ impl Reader<'_> {
         let mut listeners: Vec<KafkaListener> = Vec::new();
         for ListenerAddress { name, security, address: bind } in self.named("kafka")? {
             let name = name.unwrap_or_else(|| PLAINTEXT.to_owned());
-            if listeners.iter().any(|other| other.name == name || (other.bind == bind && !is_any_port(&bind)))
-            {
-                let expected = format!(
-                    "a different name and a different address for each listener, but {name}={bind} duplicates \
-                     another listener"
+            if listeners.iter().any(|other| other.name == name) {
+                let why = format!(
+                    "two listeners have the name {name}. Give each a different name, as in OUTSIDE={bind}. \
+                     A listener without a name is called {PLAINTEXT}"
                 );
-                return Err(self.invalid("kafka", &expected));
+                return Err(self.unusable("kafka", &why));
+            }
+            if listeners.iter().any(|other| other.bind == bind && !is_any_port(&bind)) {
+                let why = format!("two listeners have the address {bind}. Give each a different address");
+                return Err(self.unusable("kafka", &why));
             }
             listeners.push(KafkaListener { name, bind, advertise: None, security });
         }
@@ -84,8 +87,11 @@ impl Reader<'_> {
         let mut told = BTreeMap::new();
         for ListenerAddress { name, address, .. } in self.named(KEY)? {
             if is_wildcard(&address) || is_any_port(&address) {
-                return Err(self
-                    .invalid(KEY, "a HOST:PORT that clients can connect to, such as broker1.example:9092"));
+                return Err(self.invalid(
+                    KEY,
+                    "a HOST:PORT that clients can connect to, such as broker1.example:9092. \
+                        The wildcard host (such as 0.0.0.0) and port 0 cannot be advertised",
+                ));
             }
             let name = match (name, &*listeners) {
                 (Some(name), _) => name,

@@ -11,10 +11,20 @@ use raftline_security::tokens::TokenRules;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-pub(crate) const SCHEMES: &str =
-    "tls, mtls, sasl, sasl+tls or sasl+mtls, each with or without the prefix optional+";
+pub(crate) const SCHEMES: &str = "tls, mtls, sasl, sasl+tls or sasl+mtls";
 
 impl Reader<'_> {
+    /// Returns the error for a well-formed value that conflicts with another setting.
+    pub(crate) fn unusable(&self, key: &'static str, why: &str) -> ConfigError {
+        let value = self.values.get(key);
+        ConfigError::Unusable {
+            key,
+            value: value.map(|value| redacted(&value.texts)).unwrap_or_default(),
+            origin: value.map_or(crate::Origin::Default, |value| value.origin.clone()),
+            why: why.to_owned(),
+        }
+    }
+
     /// Reads the `[SCHEME://]HOST:PORT` of the gRPC, HTTP, etcd or Redis listener.
     pub(crate) fn listener(
         &self,
@@ -28,7 +38,7 @@ impl Reader<'_> {
         };
         self.optional(
             key,
-            &format!("HOST:PORT, such as 127.0.0.1:{port}, or SCHEME://HOST:PORT with {SCHEMES}"),
+            &format!("HOST:PORT, such as 127.0.0.1:{port}, or SCHEME://HOST:PORT where SCHEME is {SCHEMES}"),
             |text| {
                 let (scheme, address) = text.split_once("://").unwrap_or(("plaintext", text));
                 ListenerSecurity::of_scheme(scheme).zip(host_port(address))
@@ -98,10 +108,10 @@ impl Reader<'_> {
         };
         if has_peers && peers != PeerTls::Required && !config.accepts_uncertified_peers() {
             let key = if acls == AclMode::Enforce { "acls" } else { "grpc" };
-            return Err(self.invalid(
+            return Err(self.unusable(
                 key,
-                "`--peer-tls required` as well, because otherwise anyone could bypass authentication by posing as \
-                 a broker",
+                "it also needs `--peer-tls required`. Otherwise anyone could bypass authentication by \
+                 posing as a broker",
             ));
         }
         Ok(config)
@@ -115,10 +125,10 @@ impl Reader<'_> {
         let server = self.key_pair("tls-cert", "tls-key")?;
         if peers == PeerTls::Plaintext && listeners.iter().all(|listener| listener.tls == TlsMode::Off) {
             let unused = |_| {
-                Err(self.invalid(
+                Err(self.unusable(
                     "tls-cert",
-                    "TLS to be enabled as well. Without it, the certificate is unused and nothing is \
-                     encrypted. Set --peer-tls, or give a listener a scheme such as tls://",
+                    "no listener has TLS enabled, so nothing would be encrypted. Give a listener a scheme \
+                     such as tls://, or set --peer-tls",
                 ))
             };
             return server.map_or(Ok(None), unused);

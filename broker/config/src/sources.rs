@@ -102,8 +102,9 @@ pub fn command(name: &'static str) -> Command {
         .version(raftline_common::build::Build::current().version)
         .about("Raftline's broker: a replicated log and message queue with one Raft group per partition")
         .after_help(
-            "Every key can also be set as RAFTLINE_<KEY> in the environment or as <key> in the TOML file;\n\
-             a flag wins over the environment, the environment over the file, the file over the default.",
+            "Every option can also be set in the environment or in the --config file: --data-dir is \
+             RAFTLINE_DATA_DIR\nin the environment, and data-dir in the file. Flags override the \
+             environment, which overrides the file.",
         )
         .arg(
             Arg::new("config")

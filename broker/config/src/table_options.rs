@@ -42,7 +42,8 @@ impl TablesConfig {
 
 impl Reader<'_> {
     pub(crate) fn tables(&self) -> Result<TablesConfig, ConfigError> {
-        let expected = "a topic name of 1 to 249 letters, digits, dots, underscores or dashes, but not an internal topic";
+        let expected = "1 to 249 letters, digits, dots, underscores or dashes. A table is stored as a \
+            topic, so names of internal topics such as __consumer_offsets are reserved";
         let table = |key| {
             self.required(key, expected, |name| {
                 (check_topic_name(name).is_ok() && !is_internal(name)).then(|| name.to_owned())

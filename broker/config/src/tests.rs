@@ -170,9 +170,12 @@ fn errors_name_key_value_origin_and_expected_values() {
         (&["--default-segment-bytes", "1"], "from 4096 to"),
         (&["--log-format", "xml"], "text or json"),
         (&["--peer", "2=b:2", "--join", "b:2"], "either --join or --peer"),
-        (&["--peer", "2=b:2", "--acls", "enforce"], "`--peer-tls required` as well"),
+        (&["--peer", "2=b:2", "--acls", "enforce"], "also needs `--peer-tls required`"),
         (&["--hostname-pattern", "kafka"], "a host name with {id}, {rack} or both"),
-        (&["--hostname-pattern", "k-{id}", "--hostname", "k-0"], "host name, `k-0`. Node ids start at 1"),
+        (
+            &["--hostname-pattern", "k-{id}", "--hostname", "k-0"],
+            "host name, `k-0`. Note that {id} does not match 0",
+        ),
         (&["--rack-file", "/dev/null"], "`rack-file` = `/dev/null` (from command line)"),
         (&["--rack-file", "/dev/null"], "but it is empty"),
         (&["--rack-file", "/no/such/file"], "but it cannot be read"),
@@ -270,9 +273,9 @@ fn kafka_listener_errors_describe_the_expected_values() {
         (&["--kafka", "grpc=b:1"], "GRPC is reserved"),
         (&["--kafka", "INSIDE://a:1"], "write INSIDE=a:1"),
         (&["--kafka", "=a:1"], "a listener's name of 1 to 64"),
-        (&["--kafka", "A=a:1,a=b:1"], "a different name and a different address for each listener"),
-        (&["--kafka", "A=a:1,B=a:1"], "a different name and a different address for each listener"),
-        (&["--kafka", "a:1,b:1"], "a different name and a different address for each listener"),
+        (&["--kafka", "A=a:1,a=b:1"], "two listeners have the name A."),
+        (&["--kafka", "A=a:1,B=a:1"], "two listeners have the address a:1"),
+        (&["--kafka", "a:1,b:1"], "two listeners have the name PLAINTEXT"),
         (&["--kafka", "A=0.0.0.0:1"], "also set --advertise-kafka A=HOST:PORT"),
         (
             &["--kafka", "A=a:1,B=b:1", "--advertise-kafka", "c:1"],
@@ -346,9 +349,9 @@ fn schemes_set_the_listener_security() {
 #[test]
 fn incomplete_security_settings_are_rejected() {
     for (flags, expected) in [
-        ("--acls=enforce --join=a:1", "`--peer-tls required` as well"),
-        ("--grpc=sasl://a:2 --join=a:1", "`--peer-tls required` as well"),
-        ("--tls-cert=c --tls-key=k", "nothing is encrypted"),
+        ("--acls=enforce --join=a:1", "also needs `--peer-tls required`"),
+        ("--grpc=sasl://a:2 --join=a:1", "also needs `--peer-tls required`"),
+        ("--tls-cert=c --tls-key=k", "nothing would be encrypted"),
         ("--http=tls://a:1 --tls-cert=c", "give --tls-key"),
         ("--http=mtls://a:1 --tls-cert=c --tls-key=k", "give --tls-client-ca"),
         ("--peer-tls=optional --tls-cert=c --tls-key=k", "give --tls-ca"),

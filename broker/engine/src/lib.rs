@@ -88,8 +88,14 @@ pub enum EngineError {
     /// The files of Raft terms and votes on disk do not match the shards that are about to start.
     #[error(transparent)]
     ShardDirs(#[from] ShardDirsError),
-    /// A thread failed to start, or the disk's size could not be read.
-    #[error("the broker's threads could not be started: {0}")]
+    /// The size of the data directory's disk could not be read.
+    #[error("cannot read the size of the disk that holds --data-dir: {0}. Check the disk")]
+    DiskSize(io::Error),
+    /// A thread failed to start.
+    #[error(
+        "the broker's threads could not be started: {0}. Raise the limits on threads (ulimit -u) and \
+        open files (ulimit -n), or free some memory"
+    )]
     Io(#[from] io::Error),
 }
 
@@ -130,12 +136,12 @@ impl Engine {
         shard_dirs::check(&disk, &data_dir, configs.len())?;
         let reserve_bytes = match reserve_bytes {
             Some(reserve_bytes) => reserve_bytes,
-            None => default_reserve(&data_dir)?,
+            None => default_reserve(&data_dir).map_err(EngineError::DiskSize)?,
         };
-        let capacity = capacity::of_this_process(&data_dir)?;
+        let capacity = capacity::of_this_process(&data_dir).map_err(EngineError::DiskSize)?;
         tracing::info!(
-            replicas = capacity.replicas, bound = %capacity.bound,
-            "this broker can hold at most {} replicas, limited by {}",
+            "this broker can hold at most {} replicas, limited by {}. Every replica uses some of that \
+             resource, so increase it if you need more replicas",
             capacity.replicas,
             capacity.bound
         );

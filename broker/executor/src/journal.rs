@@ -36,7 +36,7 @@ pub fn open_journal<D: Disk>(
     let (opened, replayed) = opened.map_err(|source| StateError::Io { file: file.clone(), source })?;
     let Replayed { records, was_damaged, is_torn, .. } = replayed;
     if was_damaged {
-        tracing::warn!(file = %file.display(), records,
+        tracing::warn!(file = %file.display(), intact_records = records,
             "the write-ahead journal was damaged: check the disk. Replicas that lost entries are taken \
              offline and repaired automatically");
     } else if records > 0 || is_torn {

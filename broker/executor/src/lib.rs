@@ -503,8 +503,9 @@ impl<D: Disk> Executor<D> {
     /// and truncate it.
     fn write_floors(&mut self) {
         if let Err(error) = self.state.write_floors() {
-            tracing::debug!(%error, "failed to record how much of each log is fsynced. Crash recovery uses \
-                this record to detect lost data. The broker retries at the next flush");
+            tracing::debug!(%error, "failed to save how far each log is fsynced, which helps to detect \
+                lost data after a crash. The broker retries at the next flush. Check the disk if this \
+                repeats");
         }
     }
 }

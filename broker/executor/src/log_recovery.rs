@@ -11,8 +11,8 @@ use raftline_proto::time::Monotonic;
 use raftline_raft::types::LogStart;
 use raftline_shard::types::{Event, FailureCause, LogConfig, OpenedGroup, RepairOutcome};
 use raftline_storage::{
-    Disk, Log, LogOptions, OpenError, ReadError, is_bad_sector, is_out_of_descriptors, quarantine_strays,
-    repair_with_snapshot,
+    CORRUPTION_ADVICE, Disk, Log, LogOptions, OpenError, ReadError, is_bad_sector, is_out_of_descriptors,
+    quarantine_strays, repair_with_snapshot,
 };
 
 use super::{Environment, Executor, log_options};
@@ -142,15 +142,13 @@ impl<D: Disk> Executor<D> {
                 let (partition, last) = (self.logs.name_of(group), log.last());
                 if recovery.bytes_cut > 0 {
                     tracing::warn!(
-                        partition, dir = %dir.display(), %last, bytes_cut = recovery.bytes_cut,
+                        partition, dir = %dir.display(), last_log_index = %last.index, bytes_cut = recovery.bytes_cut,
                         "log recovered: incomplete data at its end (a torn tail) was truncated. This is \
                          expected after a crash or power cut that interrupted a write, and needs no action"
                     );
                 } else if recovery.bytes_settled > 0 {
-                    let bytes_settled = recovery.bytes_settled;
-                    tracing::info!(partition, %last, bytes_settled,
-                        "log recovered: fsynced its newest data, which may not have reached the disk \
-                         before the broker stopped");
+                    tracing::info!(partition, last_log_index = %last.index, bytes_fsynced = recovery.bytes_settled,
+                        "log recovered: its newest data was intact, and is now fsynced. No action is needed");
                 }
                 tracing::debug!(partition = self.logs.name_of(group), ?recovery, "log opened");
                 // All recovered entries are durable now, and may be acknowledged.
@@ -221,9 +219,9 @@ impl<D: Disk> Executor<D> {
     fn warn_of_shortage(&self, first: GroupId, logs: usize, now: Monotonic) {
         if self.shortages.may_warn(now) {
             let first = self.logs.name_of(first);
-            tracing::warn!(%first, logs,
-                "logs cannot be opened because no file descriptor is available: raise the limit (ulimit -n) \
-                 and restart the broker");
+            tracing::warn!(first_partition = %first, partitions_waiting = logs,
+                "some partitions' logs cannot be opened because no file descriptor is available: raise the \
+                 limit (ulimit -n) and restart the broker");
         }
     }
 
@@ -362,16 +360,17 @@ impl<D: Disk> OpenJob<D> {
             && let Ok(files) = quarantine_strays(&disk, &dir, group)
             && !files.is_empty()
         {
-            tracing::warn!(%group, ?files,
-                "a log failed to open, and its directory held files that do not belong to the log. The \
-                 broker moved those files aside and tries again");
+            let files: Vec<_> = files.iter().map(|file| file.display().to_string()).collect();
+            tracing::warn!(dir = %dir.display(), moved_to = %files.join(", "),
+                "a partition's directory held files that do not belong to its log. The broker moved them \
+                 out and opens the log again. Delete them unless you need them");
             result = open();
         }
         for _ in 0..MENDED_MAX {
-            let Err(error @ OpenError::Corrupt { .. }) = &result else { break };
+            let Err(OpenError::Corrupt { file, at, reason, .. }) = &result else { break };
             let Ok(Some(mended)) = repair_with_snapshot(&disk, &dir, group, committed) else { break };
             tracing::warn!(
-                %group, %error,
+                corrupt_file = %file.display(), at_byte = at, %reason,
                 "dropped a corrupt part of the log ({mended}). Nothing is lost, because the rest of the log \
                  holds the same information. Check the disk"
             );
@@ -441,7 +440,7 @@ fn replay_chunk<D: Disk>(
     for next in log.replay(from) {
         let (header, payload) = next.map_err(|error| match error {
             ReadError::Io { .. } => ReplayError::Short(error),
-            error => ReplayError::Broken(FailureCause::Damage, error.to_string()),
+            error => ReplayError::Broken(FailureCause::Damage, format!("{error}. {CORRUPTION_ADVICE}")),
         })?;
         entries.push(budget.decode(header, &payload)?);
         if budget.is_spent() || log.next_summary() == Some(header.id.index.next()) {

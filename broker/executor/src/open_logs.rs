@@ -228,7 +228,7 @@ impl<D: Disk> OpenLogs<D> {
         match written {
             Ok(()) => {
                 if std::mem::take(&mut open.full) {
-                    tracing::info!(partition = (self.names)(group), last = %open.log.last(),
+                    tracing::info!(partition = (self.names)(group), last_log_index = %open.log.last().index,
                         "appends succeed again after an earlier write error");
                 }
             }
@@ -238,7 +238,7 @@ impl<D: Disk> OpenLogs<D> {
                     group == GroupId::COORDINATOR && source.kind() == io::ErrorKind::StorageFull;
                 // Log only the first failure, because a leader retries several times a second.
                 if !std::mem::replace(&mut open.full, true) {
-                    tracing::warn!(partition = (self.names)(group), %last, error = %source,
+                    tracing::warn!(partition = (self.names)(group), last_log_index = %last.index, error = %source,
                         "failed to append to the log: check the disk and its free space. This replica \
                          stores no new records until a retry succeeds");
                 }
@@ -291,8 +291,9 @@ impl<D: Disk> OpenLogs<D> {
 
     pub(crate) fn touch_for_read(&mut self, group: GroupId) -> Result<&mut OpenLog<D>, FetchError> {
         self.touch(group).ok_or_else(|| {
-            FetchError::Storage(format!(
-                "this broker's replica of Raft group {group} is offline or still loading"
+            FetchError::Storage(String::from(
+                "the replica is not online. Retry in a moment, in case it is still loading. If the error \
+                 persists, `raftline cluster health` shows the cause",
             ))
         })
     }
@@ -327,9 +328,9 @@ impl<D: Disk> Executor<D> {
                 if open.log.has_pending_segment() {
                     let last = open.log.last();
                     tracing::warn!(
-                        partition = self.logs.name_of(group), %last,
-                        "there is no disk space for the new segment that the log needs after a truncation, \
-                         so this replica cannot store new records. Free some disk space"
+                        partition = self.logs.name_of(group), last_log_index = %last.index,
+                        "there is no disk space for the log's next segment file, so this replica cannot \
+                         store new records. Free some disk space"
                     );
                     self.logs.needing_segment.insert(group);
                 }
@@ -339,8 +340,8 @@ impl<D: Disk> Executor<D> {
             Err(AppendError { last, source }) => {
                 let (index, term) = (last.index, last.term);
                 let reason = format!(
-                    "failed to truncate the log, which now ends at entry {index} of term \
-                    {term}: {source}"
+                    "failed to truncate the log, which now ends at entry {index} of term {term}: {source}. \
+                     Check the disk. If the replica stays offline, restart the broker"
                 );
                 let cause = match source.kind() {
                     io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof | io::ErrorKind::NotFound => {

@@ -70,9 +70,7 @@ impl OffsetSearch {
         let Self { by, from, up_to, .. } = self;
         if log.next_offset() < up_to {
             let why = FetchError::Storage(
-                "the read was interrupted, because this replica began to replace its log with a copy of the \
-                 leader's log. Retry the request"
-                    .to_owned(),
+                "the replica is being replaced with a copy of the leader's log. Retry the request".to_owned(),
             );
             return Ok(OutReply::Shard(Reply::Offset(Err(why))));
         }

@@ -54,7 +54,7 @@ impl<D: Disk> Resharding<'_, D> {
         let old_shards = self.gather()?;
         let obstacle = if old_shards.state.deletions_through == GROUPS_UNKNOWN {
             // Every new shard would inherit the unknown groups, and shard 0 cannot start in that state.
-            "this broker must first rebuild the lost file that stores its Raft election votes"
+            "the broker is still rebuilding a lost Raft state file"
         } else {
             match self.stage(&old_shards, wanted) {
                 Ok(generations) => {
@@ -63,8 +63,8 @@ impl<D: Disk> Resharding<'_, D> {
                     tracing::info!(
                         before,
                         shards = wanted,
-                        "the number of shards has changed to the new \
-                        --shards value (the number of partition threads)"
+                        "the number of shards has changed: the broker now processes partitions on {wanted} \
+                         threads, as --shards asks"
                     );
                     return Ok(wanted);
                 }
@@ -79,8 +79,8 @@ impl<D: Disk> Resharding<'_, D> {
         tracing::warn!(
             shards = before,
             wanted,
-            "the new --shards value (the number of partition threads) was not applied, because {obstacle}. \
-             The broker keeps the previous value until its next start"
+            "--shards {wanted} was not applied, because {obstacle}. The broker keeps running {before} \
+             partition threads. Restart it later to apply the change"
         );
         Ok(before)
     }

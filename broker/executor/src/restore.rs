@@ -78,9 +78,12 @@ pub enum RestoreError {
     /// A source is not a broker's data directory, or a new one cannot be initialised.
     #[error(transparent)]
     Identity(#[from] IdentityError),
-    /// The directories belong to different clusters, or two belong to the same node.
-    #[error("{} cannot be restored together with a directory listed before it. Either the two come from \
-        different clusters, or both are copies of the same broker. List one directory per broker, all from \
+    /// Two directories belong to the same node.
+    #[error("{} and {} are both copies of broker {node}. List only one directory per broker",
+        first.display(), second.display())]
+    SameBroker { node: NodeId, first: PathBuf, second: PathBuf },
+    /// The directories belong to different clusters.
+    #[error("{} belongs to a different cluster than the first directory listed. List only directories of \
         one cluster", .0.display())]
     MismatchedDirectory(PathBuf),
     /// None of the backups has readable cluster metadata, which is needed to map logs to partitions.
@@ -89,7 +92,8 @@ pub enum RestoreError {
     )]
     NoMetadata,
     /// A backup's write-ahead journal is unreadable, has a newer format, or belongs to another data directory.
-    #[error("failed to read the most recent records from the write-ahead journals in {}: {error}", directory.display())]
+    #[error("nothing was restored, because the files with the most recent records (write-ahead journals) \
+        in {} cannot be read: {error}. Fix that, or restore without this directory", directory.display())]
     Journal { directory: PathBuf, error: io::Error },
     /// The output already exists. A restore never overwrites anything.
     #[error("{} already exists: remove it, or restore to another place", .0.display())]
@@ -137,8 +141,12 @@ impl Restore {
         for directory in directories {
             let (node, id) = Identity::owner(directory)?;
             let shards = u32::try_from(Identity::shards_of(directory)?.len().max(1)).unwrap_or(1);
-            if *cluster.get_or_insert(id) != id || backups.contains_key(&node) {
+            if *cluster.get_or_insert(id) != id {
                 return Err(RestoreError::MismatchedDirectory(directory.clone()));
+            }
+            if let Some(Backup { directory: first, .. }) = backups.get(&node) {
+                let (first, second) = (first.to_path_buf(), directory.clone());
+                return Err(RestoreError::SameBroker { node, first, second });
             }
             backups.insert(
                 node,

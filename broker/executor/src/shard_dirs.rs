@@ -19,9 +19,9 @@ use std::path::{Path, PathBuf};
 pub enum ShardDirsError {
     /// The directory was written with a different number of shards than its identity file records.
     #[error(
-        "{data_dir} has {found} `shard-N` subdirectories, but the broker expected {configured}. If you added \
-         or removed such a subdirectory, undo that change. Otherwise start the broker once with --shards \
-         {found}"
+        "{data_dir} has {found} `shard-N` subdirectories (one per partition thread), but the broker \
+         expected {configured}. If you added or removed one, undo that. Otherwise start the broker once \
+         with --shards {found}, which deletes nothing"
     )]
     Count {
         data_dir: PathBuf,
@@ -32,16 +32,16 @@ pub enum ShardDirsError {
     },
     /// A Raft group's vote is stored in the file of a shard that does not own that group.
     #[error(
-        "{file} and the data directory's `identity` file disagree about which `shard-N` subdirectory a \
-         partition (Raft group {group}) belongs to. One of the two files is an old copy. Restore the latest \
-         version of both files"
+        "{file} does not match the data directory's `identity` file, so one of them was restored from an \
+         older backup. Restore the latest version of both, or replace the data directory \
+         (docs/recovery.md). Detail: they disagree about Raft group {group}"
     )]
     Misplaced { file: PathBuf, group: GroupId },
     /// A shard's file of Raft terms and votes is missing.
     #[error(
-        "{file} is missing. It stores this broker's votes in Raft elections, so the broker cannot run \
-         without it. If you have a copy, restore the file. Otherwise start this broker again while the other \
-         brokers form a majority. It then rebuilds the file with their help"
+        "{file} is missing. It stores this broker's votes in Raft elections. Rebuilding it needs a \
+         majority of the brokers, so start the others and then this one. If that is not possible, restore \
+         the file or see docs/recovery.md"
     )]
     Missing { file: PathBuf },
     /// A shard's file of Raft terms and votes is missing, and so are all logs. The broker may have been given the wrong
@@ -54,9 +54,9 @@ pub enum ShardDirsError {
     Emptied { file: PathBuf },
     /// A shard's floors file, which records how far each log was fsynced, is missing or corrupt.
     #[error(
-        "{file} is {what}. The broker needs this file to detect missing log data. Restore the file. If you \
-         have no copy, start this broker again while the other brokers form a majority. It then rebuilds the \
-         file with their help. In a single-broker cluster, see `raftline cluster restore`"
+        "{file} is {what}. It records how far each log is fsynced. Rebuilding it needs a majority of the \
+         brokers, so start the others and then this one. If that is not possible, restore the file or see \
+         `raftline cluster restore`"
     )]
     Floors {
         file: PathBuf,
@@ -65,9 +65,8 @@ pub enum ShardDirsError {
     },
     /// A part of the directory was replaced by a copy.
     #[error(
-        "{file} is a copy, while the rest of the data directory is the original. Any data that the broker \
-         acknowledged after the copy was made is missing. Put the original back. If the copy was made while \
-         the broker was stopped, and the broker has not run since, the copy can be adopted"
+        "{file} is a copy, while the rest of the data directory is the original, so acknowledged data may \
+         be missing. Put the original file back"
     )]
     Copied { file: PathBuf },
     /// A shard's file of Raft terms and votes is an old copy: it has been opened fewer times than the identity file
@@ -87,7 +86,10 @@ pub enum ShardDirsError {
     #[error(transparent)]
     State(#[from] StateError),
     /// The directory cannot be listed, or a subdirectory cannot be removed or renamed.
-    #[error("failed to read or modify the data directory: {0}")]
+    #[error(
+        "failed to read or modify the data directory (--data-dir): {0}. Check the disk, and that the \
+        broker's user owns everything in the directory"
+    )]
     Io(#[from] io::Error),
 }
 
@@ -220,9 +222,10 @@ pub(crate) fn torn_logs<D: Disk>(replayed: Replayed, state: &StateFile<D>) -> BT
     let Replayed { is_torn, missing_groups: mut homeless, .. } = replayed;
     homeless.retain(|group| state.get(*group).floor > Position::ZERO);
     if !homeless.is_empty() {
-        tracing::warn!(groups = ?homeless, "the log directories of some replicas are missing, so the broker \
-            could not replay their latest writes from its write-ahead journal. If the broker stopped because \
-            of a power cut, it has lost its copy of those writes, even if you restore the directories");
+        let directories: Vec<_> = homeless.iter().map(|group| format!("groups/{group}")).collect();
+        tracing::warn!(directories = %directories.join(", "), "the log directories of some replicas are \
+            missing from the data directory. Putting them back may not restore their latest writes. Run \
+            `raftline cluster health` to see whether they are rebuilt from other replicas");
     }
     state.groups().map(|(group, _)| group).filter(|_| is_torn).collect()
 }

@@ -31,8 +31,8 @@ const NAME: &str = "ballast";
 pub fn remove_if_disk_full(directory: &Path) -> io::Result<()> {
     let (disk, path) = (RealDisk::new(directory)?, directory.join(NAME));
     if disk.free_bytes(directory)? < BALLAST_BYTES && path.exists() {
-        tracing::warn!(directory = %directory.display(), "the disk is full: using the space reserved for \
-            startup. Free some disk space");
+        tracing::warn!(directory = %directory.display(), "the disk is full: the broker deleted its \
+            placeholder file `ballast` to get enough space to start. Free some disk space");
         disk.remove(&path)?;
     }
     Ok(())

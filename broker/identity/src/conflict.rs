@@ -29,9 +29,9 @@ impl Identity {
         let written = std::fs::File::create(&file)
             .and_then(|mut marker| marker.write_all(reason.as_bytes()).and_then(|()| marker.sync_all()));
         if let Err(error) = written {
-            tracing::warn!(file = %file.display(), %error, "this broker created a new cluster instead of \
-                joining the existing one. It then failed to mark its data directory as unusable. Do not \
-                restart the broker on this directory, because it could serve clients from the wrong cluster");
+            tracing::warn!(file = %file.display(), %error, "failed to write the file that blocks further \
+                starts on this data directory. Do not restart the broker on it: it holds a second cluster \
+                that was created by mistake. The next error says how to rejoin the existing cluster");
         }
         IdentityError::SecondCluster { file, reason }
     }

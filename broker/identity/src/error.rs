@@ -43,8 +43,9 @@ pub enum IdentityError {
     OtherClusterName { directory: PathBuf, found: String, configured: String },
     /// The metadata belongs to a different cluster with the same name.
     #[error(
-        "the data directory mixes files of two clusters. It belongs to cluster {known}, but its metadata log \
-         belongs to cluster {found}. Stop the broker and restore the correct data directory"
+        "the data directory (--data-dir) mixes files of two clusters. Restore the whole directory from one \
+         backup of this broker. Detail: its `identity` file is from cluster {known}, but its metadata log \
+         is from cluster {found}"
     )]
     OtherCluster {
         /// The id in the identity file.
@@ -54,10 +55,9 @@ pub enum IdentityError {
     },
     /// The directory has data but no identity file.
     #[error(
-        "the data directory {} has data (`{entry}`) but no identity file, which records the broker and \
-         cluster that own the data. For a new broker, choose an empty directory. For an existing broker, \
-         restore the file `{file}` from a backup made since the broker's last start, then start with \
-         --adopt-copy-token",
+        "the data directory {} has data (it contains `{entry}`) but no identity file. For a new broker, \
+         choose an empty directory. Otherwise restore the file `{file}` from a backup newer than the \
+         broker's last successful start, or replace the directory (docs/recovery.md)",
         directory.display(),
         file = file::NAME
     )]
@@ -68,10 +68,9 @@ pub enum IdentityError {
     },
     /// The identity file is corrupt.
     #[error(
-        "the identity file {} is damaged ({reason}). It records the broker and cluster that own the data \
-         directory. Restore it from a backup made since the broker's last start, then start with \
-         --adopt-copy-token. If you have no such backup, run `raftline cluster replace NODE`. After that \
-         command succeeds, empty the data directory",
+        "the identity file {} is damaged ({reason}). Restore it from a backup newer than the broker's last \
+         successful start. If you have none, run `raftline cluster replace` with this broker's id, then \
+         start it with an empty data directory and --join",
         path.display()
     )]
     Damaged { path: PathBuf, reason: String },
@@ -112,9 +111,8 @@ pub enum IdentityError {
     },
     /// The directory is a copy.
     #[error(
-        "the data directory {} is a copy, not the original that the broker last ran on. It lacks any data \
-         that the broker acknowledged after the copy was made, so put the original back. If the copy was \
-         made while the broker was stopped, and the broker has not run since, the copy can be adopted",
+        "the data directory {} is a copy, not the original that the broker last ran on, so it may lack \
+         acknowledged data. Put the original back",
         directory.display()
     )]
     Copied { directory: PathBuf },
@@ -122,7 +120,7 @@ pub enum IdentityError {
     /// restarts would raise the directory's start count until peers took it for the current one.
     #[error(
         "the data directory {} was rejected by the cluster earlier, so no broker may start on it. The \
-         cluster's reason: {message}",
+         rejection said: {message}",
         directory.display()
     )]
     OldCopy {
@@ -132,10 +130,10 @@ pub enum IdentityError {
     },
     /// A copy overwrote the directory's files in place, or a part of the directory is missing.
     #[error(
-        "the data directory {} was overwritten by a copy or is incomplete (its file `{note}` is {what}). \
-         Acknowledged data may be missing, so put the original directory back. If this is a copy that was \
-         made while the broker was stopped, and the broker has not run since, the copy can be adopted",
+        "the data directory {} {} (the broker's own file `{note}` is {what}), so it may lack acknowledged \
+         data. Put the original directory back",
         directory.display(),
+        if *what == "missing" { "is incomplete" } else { "was overwritten by a copy" },
         note = rollback_marker::NAME
     )]
     Overwritten {
@@ -145,9 +143,9 @@ pub enum IdentityError {
     },
     /// Some of the directory's files were replaced in place by older versions.
     #[error(
-        "some files in the data directory {} are old copies, so acknowledged data may be missing (the \
-         broker had saved its Raft state {known} times, but these files record only {found} saves). Restore \
-         the latest version of the whole directory",
+        "the `shard-N` subdirectories of {} are old copies, so acknowledged data may be missing. Restore \
+         the latest version of the whole data directory. If it is lost, see `raftline cluster replace`. \
+         Detail: they hold {found} of {known} state updates",
         directory.display()
     )]
     RolledBack {
@@ -160,22 +158,36 @@ pub enum IdentityError {
     },
     /// The directory created a new cluster, although this broker is a member of an existing one.
     #[error(
-        "{reason} If this directory is meant to be a separate cluster, stop the existing cluster's brokers \
-         or give this broker other addresses, then delete the file {}",
+        "{reason} To keep the second cluster instead, cut it off from the existing one and delete {}",
         file.display()
     )]
     SecondCluster { file: PathBuf, reason: String },
+    /// A directory that should be a broker's data directory has no identity file.
+    #[error(
+        "{} is not a broker's data directory, because it has no `identity` file. Give the path of a \
+         --data-dir, or of a copy of one",
+        directory.display()
+    )]
+    NotDataDirectory { directory: PathBuf },
     /// The broker is stopping and has unlocked the directory.
     #[error("the broker is stopping")]
     Released,
     /// A file operation failed.
-    #[error("cannot {action} {}: {error}", path.display())]
+    #[error("cannot {action} {}: {error}. {}", path.display(), io_advice(error))]
     Io {
         /// The operation, as a verb phrase for the message.
         action: &'static str,
         path: PathBuf,
         error: io::Error,
     },
+}
+
+fn io_advice(error: &io::Error) -> &'static str {
+    match error.kind() {
+        io::ErrorKind::PermissionDenied => "Check the owner and the permissions of that path",
+        io::ErrorKind::StorageFull => "Free some disk space",
+        _ => "Check the path and the disk",
+    }
 }
 
 fn listed(nodes: &BTreeSet<NodeId>) -> String {

@@ -344,14 +344,11 @@ fn decode(bytes: &[u8]) -> Result<(IdentityRecord, Option<FileId>), DecodeError>
         let node: u32 = node.parse().map_err(|_| damaged("another broker's id is not a number"))?;
         let mut parts = last.split(' ');
         let number = parts.next().and_then(|part| part.parse().ok());
-        let number =
-            number.ok_or_else(|| damaged("its entry for another broker has an invalid restart count"))?;
+        let number = number.ok_or_else(|| damaged("its entry for another broker is invalid"))?;
         let boot = parts.next().and_then(|part| u64::from_str_radix(part, 16).ok());
-        let boot =
-            boot.map(BootId).ok_or_else(|| damaged("its entry for another broker has no valid boot id"))?;
+        let boot = boot.map(BootId).ok_or_else(|| damaged("its entry for another broker is invalid"))?;
         let recorded = parts.next().map_or(Ok(0), str::parse);
-        let recorded =
-            recorded.map_err(|_| damaged("its entry for another broker has an invalid update count"))?;
+        let recorded = recorded.map_err(|_| damaged("its entry for another broker is invalid"))?;
         Ok((NodeId(node), StartStamp { number, boot, recorded }))
     });
     let cluster_id = match layout.cluster_id {

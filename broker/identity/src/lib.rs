@@ -106,7 +106,7 @@ impl Identity {
         let lock = lock(directory)?;
         conflict::check(directory)?;
         ballast::remove_if_disk_full(directory)
-            .map_err(|error| io_error("free disk space in", directory, error))?;
+            .map_err(|error| io_error("check or free the disk space for startup in", directory, error))?;
         let (mut facts, is_copy, formatted) = match file::read(directory)? {
             Some(found) => (found.facts, found.is_copy, false),
             None => {
@@ -253,8 +253,7 @@ impl Identity {
 
     /// Reads a directory's node id and cluster id without locking it.
     pub fn owner(directory: &Path) -> Result<(NodeId, Option<ClusterId>), IdentityError> {
-        let missing =
-            || io_error("find a broker's `identity` file in", directory, io::ErrorKind::NotFound.into());
+        let missing = || IdentityError::NotDataDirectory { directory: directory.to_owned() };
         file::read(directory)?.map(|found| (found.facts.node, found.facts.cluster_id)).ok_or_else(missing)
     }
 
@@ -300,7 +299,8 @@ impl Identity {
             return Ok(());
         }
         Err(format!(
-            "a broker of cluster `{}` sent a request to a broker of cluster `{ours}`",
+            "a broker with --cluster `{}` contacted a broker of cluster `{ours}`. On the first broker, \
+             correct --cluster, or the addresses in --join or --peer",
             theirs.escape_default()
         ))
     }

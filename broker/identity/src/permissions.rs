@@ -12,12 +12,12 @@ pub(crate) fn create(directory: &Path) -> std::io::Result<()> {
 
 /// Removes all permissions on a data directory from users other than its owner and its group.
 pub fn restrict_permissions(directory: &Path) -> Result<(), IdentityError> {
-    let failed = |error| io_error("remove other users' access (`chmod o=`) to", directory, error);
+    let failed = |error| io_error("protect the records from other users (`chmod o=`) in", directory, error);
     let mode = std::fs::metadata(directory).map_err(failed)?.permissions().mode();
     if mode & 0o007 != 0 {
         std::fs::set_permissions(directory, PermissionsExt::from_mode(mode & !0o007)).map_err(failed)?;
-        tracing::warn!(directory = %directory.display(), "removed other users' access to the data \
-             directory, because any user of this machine could read it");
+        tracing::warn!(directory = %directory.display(), "every user of this machine had access to the \
+            data directory, so the broker removed other users' access (`chmod o=`). No action is needed");
     }
     Ok(())
 }

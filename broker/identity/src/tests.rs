@@ -159,7 +159,7 @@ fn a_copy_is_rejected_until_it_is_adopted_once() {
     drop(claim(directory.path()).unwrap());
     std::fs::rename(&aside, &path).unwrap();
     let text = refusal(claim(directory.path()));
-    assert!(text.contains("is a copy") && text.contains("can be adopted"), "{text}");
+    assert!(text.contains("is a copy") && text.contains("Put the original back"), "{text}");
     let taken =
         Identity::claim_with_policy(directory.path(), NodeId(1), "test", DISK, CopyPolicy::Adopted).unwrap();
     assert_eq!(taken.starts(), 2);
@@ -255,7 +255,7 @@ fn a_lower_record_count_than_saved_is_a_rollback() {
     drop(identity);
     let next = claim(directory.path()).unwrap();
     let text = next.save_shard_generations(vec![2], 811).unwrap_err().to_string();
-    assert!(text.contains("saved its Raft state 812 times, but these files record only 811"), "{text}");
+    assert!(text.contains("they hold 811 of 812 state updates"), "{text}");
     next.save_shard_generations(vec![2], 812).unwrap();
 }
 
@@ -272,7 +272,7 @@ fn an_overwritten_or_missing_rollback_marker_is_rejected() {
     drop(identity);
     let right = std::fs::read(&note).unwrap();
 
-    let words = ["was overwritten by a copy or is incomplete", "can be adopted"];
+    let words = ["may lack acknowledged data", "Put the original directory back"];
     let refused = |what: &str| {
         let text = refusal(claim(directory.path()));
         assert!(text.contains(what) && words.iter().all(|word| text.contains(word)), "{text}");

@@ -46,7 +46,8 @@ fn text(data_dir: &str, ready: &Ready, makes_topics: bool, security: &SecurityCo
     let brokers = if grpc == GRPC_DEFAULT { String::new() } else { format!(" --brokers {grpc}") };
     text.push_str(match security.insecure_listen {
         _ if security.tls.is_some() || security.grpc.sasl => {
-            "\nAdd TLS and login options to the commands below if a listener requires them \
+            "\nAdd TLS and login options to the commands below, to match the schemes that you gave the \
+             listeners:\n--ca-cert for tls, --client-cert for mtls, --username for sasl \
              (docs/security.md).\n"
         }
         true => "\nNo login is needed: anyone who can reach these addresses has full access.\n",

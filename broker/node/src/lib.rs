@@ -101,7 +101,10 @@ fn run_broker(config: Config, unread: &[String]) -> ExitCode {
     let runtime = match runtime {
         Ok(runtime) => runtime,
         Err(error) => {
-            print_error(&format_args!("the network threads could not be started: {error}"));
+            print_error(&format_args!(
+                "the network threads could not be started: {error}. Raise the limits \
+                on threads (ulimit -u) and open files (ulimit -n), or free some memory"
+            ));
             return ExitCode::FAILURE;
         }
     };

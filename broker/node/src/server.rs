@@ -102,7 +102,7 @@ pub(crate) async fn serve_with(
 ) -> Result<(), ServeError> {
     // New directories are fsynced up to the data directory's parent, which a relative path may not name.
     config.data_dir = std::path::absolute(&config.data_dir)
-        .map_err(|error| io("failed to resolve the data directory's path", error))?;
+        .map_err(|error| at_path("cannot resolve --data-dir", &config.data_dir, error))?;
     preflight::refuse_old_peers(&config).await?;
     config.copies = preflight::copy_policy(&config);
     let data_dir = config.data_dir.clone();
@@ -128,7 +128,7 @@ async fn open_and_run(
         () = asked.graceful.cancelled() => return Ok(()),
     };
     let disk = RealDisk::new(&config.data_dir)
-        .map_err(|error| io("failed to inspect the data directory's disk", error))?;
+        .map_err(|error| at_path("cannot access the data directory", &config.data_dir, error))?;
     // Finish an interrupted resharding first. A shard directory that is only staged would otherwise count as lost.
     resharding::settle(&disk, &config.data_dir, &identity.shards())?;
     tokio::select! {
@@ -263,15 +263,16 @@ async fn release_directory(identity: &Arc<Identity>, is_right: bool) {
         Ok(Err(error)) => {
             tracing::warn!(
                 %error,
-                "failed to update this broker's identity file. After a restart, this broker may not notice \
-                 if another broker was restored from an old backup. Check this broker's disk"
+                "failed to save what this broker knows about the other brokers' progress. No records are \
+                 affected, but after a restart it may not detect a broker that runs on an old backup. \
+                 Check this broker's disk"
             )
         }
         Err(error) => {
             tracing::error!(
                 %error,
-                "failed to update this broker's identity file. After a restart, this broker may not notice \
-                 if another broker was restored from an old backup. Check this broker's disk"
+                "internal error while stopping: the broker could not save its notes on the other brokers. \
+                 No records are affected. Please report it with `raftline debug bundle`"
             )
         }
     }
@@ -490,9 +491,9 @@ async fn persist_cluster_identity(identity: &Arc<Identity>, view: &NodeView) -> 
                 }
                 Ok(Ok(())) => tracing::info!(feature_level = level, "the cluster's upgrade is finalized"),
                 Ok(Err(error)) => return error,
-                Err(error) => tracing::error!(%error, "failed to save the cluster id in the data \
-                    directory, because an internal task ended unexpectedly. Unless the broker was \
-                    stopping, this is a bug in Raftline: please report it"),
+                Err(error) => tracing::error!(%error, "internal error: failed to save the cluster id in \
+                    the data directory. The broker tries again at the next metadata change. Unless it was \
+                    stopping, please report it with `raftline debug bundle`"),
             }
         }
         if changes.changed().await.is_err() {
@@ -549,6 +550,10 @@ fn log_start(
         version = env!("CARGO_PKG_VERSION"), node = %config.node, cluster = %config.cluster_name, cluster_id = identity.cluster_id().map(|id| id.to_string()), incarnation = %identity.incarnation(), boot = %boot, data_dir = %config.data_dir.display(), formatted = identity.formatted(), grpc = %bound, advertised, peers = peers.join(","), shards = config.shards, reserve_bytes, pid = std::process::id(),
         "broker started"
     );
+}
+
+fn at_path(action: &'static str, path: &std::path::Path, error: std::io::Error) -> ServeError {
+    ServeError::Path { action, path: path.to_owned(), error }
 }
 
 const fn io(action: &'static str, error: std::io::Error) -> ServeError {

@@ -526,10 +526,7 @@ async fn forwarding_service_rejects_brokers_of_other_clusters() {
     for refused in ask("theirs").await {
         let refused = refused.unwrap_err();
         assert_eq!(refused.code(), tonic::Code::FailedPrecondition, "{refused}");
-        assert!(
-            refused.message().contains("`theirs` sent a request to a broker of cluster `ours`"),
-            "{refused}"
-        );
+        assert!(refused.message().contains("`theirs` contacted a broker of cluster `ours`"), "{refused}");
     }
     for answered in ask("ours").await {
         answered.unwrap();

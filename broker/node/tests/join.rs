@@ -181,7 +181,7 @@ async fn join_with_the_wrong_cluster_name_or_a_used_node_id_is_rejected() {
     let directory = tempfile::tempdir().unwrap();
     let first = start_single_broker(&directory.path().join("n1"), &[]).await;
     for (node, cluster, told) in [
-        (2, "other", "a broker of cluster `other` sent a request to a broker of cluster `dev`"),
+        (2, "other", "a broker with --cluster `other` contacted a broker of cluster `dev`"),
         (1, "dev", "broker 1"),
     ] {
         let config = joining(&directory.path().join("new"), node, ANY, cluster, &[&first.address]);

@@ -74,9 +74,10 @@ impl PeerProof {
     /// Returns the reason why the caller cannot be the node `claimed`, if there is one.
     fn rejection_reason(self, claimed: NodeId) -> Option<String> {
         match self {
-            Self::Node(certified) if certified != claimed => {
-                Some(format!("the connecting broker's certificate belongs to broker {certified}"))
-            }
+            Self::Node(certified) if certified != claimed => Some(format!(
+                "the connecting broker's certificate belongs to broker {certified}. Give \
+                    broker {claimed} its own certificate, or correct its --node-id"
+            )),
             Self::Missing => Some(Self::MISSING.to_owned()),
             Self::Node(_) | Self::AnyNode | Self::NotNeeded => None,
         }
@@ -227,8 +228,8 @@ impl PeerService {
         self.shared.local.identity.check_cluster(&request.cluster_name).map_err(refused)?;
         let command = controller_requests::decode_command(request).ok_or_else(|| {
             refused(
-                "a broker of another version sent an unknown request: run the same \
-                version of Raftline on all brokers"
+                "nothing was changed, because the controller does not understand the request that another \
+                 broker forwarded to it. Run the same version of Raftline on all brokers"
                     .to_owned(),
             )
         })?;
@@ -290,15 +291,16 @@ impl InboundConnection {
         if let Err(why) = outcome {
             let local = &self.service.shared.local;
             let message = format!(
-                "broker {} closed its connection with broker {peer}, which sent invalid data ({why}). If \
-                 this repeats, check that both run the same version of Raftline",
+                "broker {} closed its connection with broker {peer}, which sent invalid data. They \
+                 reconnect automatically. If this repeats, check that both run the same version of \
+                 Raftline. Detail: {why}",
                 local.identity.node()
             );
             let class = match self.class {
                 ConnectionClass::Bulk => "replication",
                 ConnectionClass::Control => "votes and heartbeats",
             };
-            tracing::error!(%peer, class, reason = %why, "{message}");
+            tracing::error!(%peer, class, "{message}");
             let refusal = Refusal { reason: RefusalReason::Malformed.into(), message };
             drop(self.verdicts.try_send(PeerVerdict { verdict: Some(Verdict::Refusal(refusal)) }));
         }
@@ -425,7 +427,6 @@ fn check_incarnations(service: &PeerService, remote: Remote, batch: &Batch) -> R
     let (from, to) = pair;
     let met = remote.incarnation;
     Err(format!(
-        "the data directory ids in its Raft messages (sender {from}, receiver {to}) differ from those in \
-         the handshake (sender {met}, receiver {ours})"
+        "its messages go from data directory {from} to {to}, but it had connected from {met} to {ours}"
     ))
 }

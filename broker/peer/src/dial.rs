@@ -217,7 +217,11 @@ impl Dialler {
     async fn handshake(&self, class: ConnectionClass, socket: Box<dyn Duplex>) -> Result<Link, LinkFailure> {
         let queue = self.shared.known.with_peer(self.peer, |peer| Arc::clone(peer.queues.queue(class)));
         let queue = queue.ok_or_else(|| {
-            LinkFailure::PeerRejected("the other broker is not a known member of this cluster".to_owned())
+            LinkFailure::PeerRejected(
+                "that broker has just left this cluster's list of members. No action \
+                is needed if it was removed"
+                    .to_owned(),
+            )
         })?;
         let guard = QueueGuard { connection: queue.attach(), queue: Arc::clone(&queue) };
         let remote = Arc::new(std::sync::OnceLock::new());
@@ -306,6 +310,8 @@ impl Dialler {
             // Warn once per outage, whatever the errors. The heartbeat thread reports a peer that was reachable before.
             LinkFailure::NotReached { found, .. } if self.reach == Reach::Never => {
                 let check = match found {
+                    _ if text.contains("certificate") => "both brokers' TLS certificates",
+                    _ if text.contains(connection::FIRST_RELEASE) => "its version",
                     AddressState::Nothing => "its address and the network",
                     AddressState::ClosedPort => "that it is running",
                     AddressState::Listener | AddressState::NoFrames => {
@@ -376,7 +382,11 @@ impl Link {
     async fn run_until_closed(&mut self) -> LinkFailure {
         match self.line.verdict().await {
             Ok(PeerVerdict { verdict: Some(Verdict::Refusal(refusal)) }) => LinkFailure::Refused(refusal),
-            Ok(_) => LinkFailure::Broke("the other broker answered the handshake twice".to_owned()),
+            Ok(_) => LinkFailure::Broke(
+                "the other broker sent an unexpected message. If this repeats, \
+                check that both run the same version of Raftline"
+                    .to_owned(),
+            ),
             Err(why) => LinkFailure::Broke(why),
         }
     }

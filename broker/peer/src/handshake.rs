@@ -144,8 +144,8 @@ impl Local {
         let node = self.identity.node();
         if hello.to_node != node.0 {
             let text = format!(
-                "broker {} tried to reach broker {}, but reached broker {node} at that address. Correct the \
-                 addresses in --peer",
+                "broker {0} tried to reach broker {1}, but reached broker {node} at that address. On \
+                 broker {0}, correct the address of broker {1} in --peer",
                 hello.from_node, hello.to_node
             );
             return Err(self.refusal(RefusalReason::NotTheReceiver, hello, text));
@@ -204,23 +204,28 @@ impl Local {
                 return Err(self.refusal(RefusalReason::OldCopy, hello, text));
             }
             Err(error) => {
-                let own = self.identity.node();
-                let text = format!(
-                    "broker {own} could not write to its data directory ({error}). Check the disk of \
-                     broker {own}"
-                );
+                let text = self.write_failure(&error);
                 return Err(self.refusal(RefusalReason::Unspecified, hello, text));
             }
         }
         Ok(Remote { node: from, incarnation: found, boot, protocol })
     }
 
+    /// Explains a handshake that failed because this broker could not update its identity file.
+    fn write_failure(&self, error: &raftline_identity::IdentityError) -> String {
+        let own = self.identity.node();
+        match error {
+            raftline_identity::IdentityError::Released => {
+                format!("broker {own} is stopping. No action is needed")
+            }
+            _ => format!("broker {own} must save the other broker's identity first, but {error}"),
+        }
+    }
+
     fn refusal(&self, reason: RefusalReason, hello: &Hello, why: String) -> Refusal {
-        let message = format!(
-            "broker {} refuses connections from broker {}: {why}",
-            self.identity.node(),
-            hello.from_node
-        );
+        let (own, from) = (self.identity.node(), NodeId(hello.from_node));
+        let caller = if from == own { "another process".to_owned() } else { format!("broker {from}") };
+        let message = format!("broker {own} refuses connections from {caller}: {why}");
         Refusal { reason: reason.into(), message }
     }
 
@@ -275,15 +280,9 @@ impl Local {
             }
             Ok(PeerDiskStatus::Other { known }) => return Err(other_disk(node, known, found)),
             Ok(PeerDiskStatus::RolledBack(outdated)) => return Err(old_copy(node, outdated)),
-            Err(error) => {
-                return Err(format!(
-                    "this broker could not write to its data directory ({error}). Check its disk"
-                ));
-            }
+            Err(error) => return Err(self.write_failure(&error)),
         }
-        self.identity.mark_accepted().map_err(|error| {
-            format!("this broker could not write to its data directory ({error}). Check its disk")
-        })?;
+        self.identity.mark_accepted().map_err(|error| self.write_failure(&error))?;
         Ok(Remote { node, incarnation: found, boot, protocol })
     }
 }
@@ -326,14 +325,14 @@ fn other_disk(node: NodeId, known: Incarnation, found: Incarnation) -> String {
 fn old_copy(node: NodeId, outdated: Rollback) -> String {
     match outdated {
         Rollback::Started { known, found } => format!(
-            "broker {node} runs on an old copy of its data directory, which may lack acknowledged writes \
-             (the broker was started {known} times, but this copy records only {found} starts). Stop \
-             broker {node}, and restore the original directory"
+            "broker {node} runs on an old copy of its data directory, which may lack acknowledged writes. \
+             Restore the original directory. If it is lost, run `raftline cluster replace {node}`. Detail: \
+             the copy knows of {found} of the broker's {known} starts"
         ),
         Rollback::Recorded { known, found } => format!(
             "broker {node} runs on an old copy or disk snapshot of its data directory, which lacks \
-             acknowledged writes (the broker had saved {known} changes of Raft state, but this copy holds \
-             only {found}). Stop broker {node}, and restore the original directory"
+             acknowledged writes. Restore the original directory. If it is lost, run `raftline cluster \
+             replace {node}`. Detail: the copy holds {found} of {known} state updates"
         ),
     }
 }
@@ -506,7 +505,7 @@ mod tests {
             let refusal = one.check_hello(&Hello { from_boot: boot, ..old.clone() }).unwrap_err();
             assert_eq!(refusal.reason(), RefusalReason::OldCopy);
             let text = refusal.message;
-            assert!(text.contains("started 2 times, but this copy records only 1"), "{text}");
+            assert!(text.contains("knows of 1 of the broker's 2 starts"), "{text}");
         }
         let twin = Hello { from_boot: 0x44, ..next.hello(NodeId(1)) };
         assert_eq!(one.check_hello(&twin).unwrap_err().reason(), RefusalReason::OldCopy);
@@ -535,12 +534,12 @@ mod tests {
         assert_eq!(refusal.reason(), RefusalReason::OldCopy);
         let text = refusal.message;
         assert!(
-            text.contains("812 changes")
-                && text.contains("only 377")
-                && text.contains("restore the original"),
+            text.contains("812 state updates")
+                && text.contains("holds 377")
+                && text.contains("Restore the original"),
             "{text}"
         );
-        assert!(one.check_welcome(NodeId(2), &back.welcome(6)).unwrap_err().contains("812 changes"));
+        assert!(one.check_welcome(NodeId(2), &back.welcome(6)).unwrap_err().contains("812 state updates"));
         back.identity.mark_accepted().unwrap();
         one.check_hello(&back.hello(NodeId(1))).unwrap();
     }

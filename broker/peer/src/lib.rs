@@ -379,8 +379,9 @@ impl SharedPeers {
         // The write blocks, so it runs on another thread. The process stops only after the mark is written.
         tokio::task::spawn_blocking(move || {
             if let Err(error) = shared.local.identity.mark_refused(&message) {
-                tracing::error!(%error, "failed to mark the data directory as unusable after the cluster \
-                    rejected it as an old copy. Do not start a broker on this directory again");
+                tracing::error!(%error, "the cluster rejected this broker's data directory (--data-dir), \
+                    and the broker failed to mark it as unusable. Do not start a broker on it again. The \
+                    next error gives the reason and the remedy");
             }
             shared.refused.send_replace(Some(Rejection { message, is_old_copy: true }));
         });
@@ -396,8 +397,9 @@ impl SharedPeers {
             Ok(Err(error)) => {
                 tracing::warn!(
                     %error,
-                    "failed to update this broker's identity file. After a restart, this broker may not \
-                     notice if another broker was restored from an old backup. Check this broker's disk"
+                    "failed to save what this broker knows about the other brokers' progress. No records \
+                     are affected, but after a restart it may not detect a broker that runs on an old \
+                     backup. Check this broker's disk"
                 )
             }
         }

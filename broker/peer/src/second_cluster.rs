@@ -27,11 +27,10 @@ impl SharedPeers {
             return;
         }
         let reason = format!(
-            "This broker started a second cluster named `{name}` by mistake. It is broker {node} of an \
-             existing cluster, but was started without its original data directory (id {expected}). Restore \
-             the original directory. If that directory is lost, run `raftline cluster replace {node}` \
-             against broker {other}, empty the current directory, and start this broker with --join and the \
-             address of broker {other}.",
+            "This broker started a second cluster named `{name}` by mistake, because it was started \
+             without broker {node}'s original data directory (id {expected}). Restore that directory. If \
+             it is lost, run `raftline cluster replace {node}` against broker {other}, then start this \
+             broker with an empty directory and --join.",
             name = hello.cluster_name,
             other = hello.from_node,
         );

@@ -77,7 +77,7 @@ impl LapHeader {
 
     /// Reads the header of one of the journal file's two regions; `half` is 0 or 1. Returns `None` if the header is
     /// corrupt.
-    fn read(file: &impl DiskFile, half: usize, path: &Path) -> io::Result<Option<Self>> {
+    fn read(file: &impl DiskFile, half: usize) -> io::Result<Option<Self>> {
         let mut bytes = [0; HEADER_BYTES];
         let is_read = none_if_lost(file.read_at(&mut bytes, half as u64 * HEADER_PAGE_BYTES))?.is_some();
         if !is_read || u32_at(&bytes, 4) != MAGIC || u32_at(&bytes, 0) != crc32(&bytes[4..]) {
@@ -85,9 +85,8 @@ impl LapHeader {
         }
         let version = u16::from_le_bytes([bytes[8], bytes[9]]);
         if version != VERSION {
-            let path = path.display();
             let text = format!(
-                "{path}: journal version {version} is newer than version {VERSION}, the newest that this program \
+                "journal version {version} is newer than version {VERSION}, the newest that this program \
                  supports: run a newer Raftline"
             );
             return Err(io::Error::new(io::ErrorKind::Unsupported, text));
@@ -195,14 +194,14 @@ pub(super) struct JournalContent {
 
 impl JournalContent {
     /// Reads the whole journal file. Fails if `owner` is given and the journal belongs to another data directory.
-    pub(super) fn read(file: &impl DiskFile, path: &Path, owner: Option<Incarnation>) -> io::Result<Self> {
+    pub(super) fn read(file: &impl DiskFile, owner: Option<Incarnation>) -> io::Result<Self> {
         let (len, mut content, mut sound) = (file.len()?, Self::default(), Vec::new());
         for half in 0..2 {
-            let Some(header) = LapHeader::read(file, half, path)? else { continue };
+            let Some(header) = LapHeader::read(file, half)? else { continue };
             if owner.is_some_and(|owner| owner != header.owner) {
-                let text = "this write-ahead journal belongs to another data directory. Put the original \
-                    journal back. If it is lost, delete this file. Any replica that then lacks entries is \
-                    taken offline and repaired automatically";
+                let text = "this write-ahead journal belongs to another data directory. Replace it with \
+                    this broker's own journal, or delete it if you no longer have that. Replicas that then \
+                    lack entries are repaired from other brokers";
                 return Err(io::Error::new(io::ErrorKind::InvalidData, text));
             }
             if content.read_lap(file, header)? && header.file_bytes() == len {

@@ -37,7 +37,8 @@ impl<D: Disk> Overlay<D> {
         for name in names.iter().filter(|name| name.starts_with("shard-")) {
             let path = path(&data_dir.join(name));
             let Some(file) = none_if_lost(disk.open(&path))? else { continue };
-            let JournalContent { headers, records, .. } = JournalContent::read(&*file, &path, owner)?;
+            let JournalContent { headers, records, .. } = JournalContent::read(&*file, owner)
+                .map_err(|error| io::Error::new(error.kind(), format!("{name}/journal: {error}")))?;
             damaged.extend(headers.is_none().then_some(path));
             records.into_iter().for_each(|redo| by_file.entry(redo.path(data_dir)).or_default().push(redo));
         }

@@ -93,7 +93,7 @@ fn write_journal_back<D: Disk>(
         }
         file => file?,
     };
-    let JournalContent { headers, records, is_torn } = JournalContent::read(&*file, &path(dir), Some(owner))?;
+    let JournalContent { headers, records, is_torn } = JournalContent::read(&*file, Some(owner))?;
     let is_torn = !write_back(disk, data_dir, &records)? || is_torn || headers.is_none();
     let groups: BTreeSet<GroupId> = records.iter().map(|redo| redo.group).collect();
     let homeless =

@@ -107,7 +107,7 @@ pub enum SlotError {
         found: u64,
     },
     /// A record from another file, after a lost or misdirected write.
-    #[error("the record was written for version {found} of this file, but the file is at version {expected}")]
+    #[error("it belongs to another copy of this file (number {found} instead of {expected})")]
     Generation {
         /// How often the file of Raft terms and votes has been opened (its generation), according to its header.
         expected: u32,

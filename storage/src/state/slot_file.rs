@@ -129,8 +129,8 @@ impl<D: Disk> SlotFile<D> {
     pub(super) fn append(&mut self, bodies: &[StateChange]) -> io::Result<Arc<D::File>> {
         let Some(file) = &self.file else {
             return Err(io::Error::other(
-                "the file that stores this broker's Raft election votes is not open \
-                for writing",
+                "internal error: the file is not open for writing. If this repeats, restart the broker and \
+                 report it with `raftline debug bundle`",
             ));
         };
         let at = self.slots * SLOT_BYTES as u64;

@@ -307,7 +307,7 @@ fn corruption_is_reported_and_no_output_is_installed() {
         disk.damage(&file, at, &[byte ^ 1]).unwrap();
         let floor = if at < 128 { log.durable_position() } else { Position::ZERO };
         let error = open(&disk, 2000, floor).map(drop).unwrap_err();
-        assert!(error.to_string().contains("Nothing was cut"), "{error}");
+        assert!(error.to_string().contains("in data that was already fsynced"), "{error}");
         disk.damage(&file, at, &[byte]).unwrap();
     }
     assert_eq!(seen(&open(&disk, 2000, Position::ZERO).unwrap()), raw.compacted(&rule));

@@ -130,7 +130,7 @@ fn the_error_names_file_position_and_reason() {
         "byte 508",
         "in data that was already fsynced",
         "checksum mismatch",
-        "Nothing was cut",
+        "Check the disk for faults",
     ] {
         assert!(text.contains(part), "{part:?} is not in {text:?}");
     }

@@ -115,18 +115,13 @@ async fn an_old_backup_copied_over_the_directory_is_rejected() {
     let (note, right_note) = (dir.join("recorded"), dir.join("right-note"));
     std::fs::rename(&note, &right_note).expect("it is there");
     copy(&backup.join("."), &dir);
-    assert_start_fails(
-        &mut cluster,
-        node,
-        &["was overwritten by a copy or is incomplete", "`recorded` is a copy"],
-    )
-    .await;
+    assert_start_fails(&mut cluster, node, &["was overwritten by a copy", "`recorded` is a copy"]).await;
     std::fs::remove_file(&note).expect("it is there");
     assert_start_fails(&mut cluster, node, &["`recorded` is missing"]).await;
     std::fs::rename(&right_note, &note).expect("it is there");
     // A rejected start must not change anything that would let the next one succeed.
     for _ in 0..2 {
-        let words = ["some files in the data directory", "are old copies", "saved its Raft state"];
+        let words = ["the `shard-N` subdirectories of", "are old copies", "state updates"];
         assert_start_fails(&mut cluster, node, &words).await;
     }
 }
@@ -234,7 +229,7 @@ async fn a_disk_rolled_back_to_a_snapshot_is_rejected_and_no_record_is_lost() {
     assert_start_fails(
         &mut cluster,
         node,
-        &["changes of Raft state", "an old copy or disk snapshot", "restore the original"],
+        &["state updates", "an old copy or disk snapshot", "Restore the original"],
     )
     .await;
     assert_start_fails(

@@ -20,7 +20,10 @@ pub enum LogLevelError {
          info,raftline_peer=debug of at most {FILTER_BYTES_MAX} bytes"
     )]
     Invalid,
-    #[error("this broker is embedded in a program that sets up its own logging: change the log level there")]
+    #[error(
+        "the log level is not under Raftline's control, because this broker was not started with \
+        raftlined. It runs as a library inside another application: change the level in that application"
+    )]
     Foreign,
 }
 

@@ -24,7 +24,10 @@ pub(super) fn layer<S: Subscriber + for<'a> LookupSpan<'a>>(
         .and_then(|channel| Ok(SpanExporter::builder().with_tonic().with_channel(channel).build()?));
     let exporter = exporter
         .inspect_err(|error| {
-            eprintln!("raftlined: traces will not be exported: check --otlp-endpoint. Cause: {error}")
+            eprintln!(
+                "raftlined: traces will not be exported, because the --otlp-endpoint URL cannot be \
+                used ({error:#}). Correct the URL and restart the broker"
+            )
         })
         .ok()?;
     let names = [

@@ -155,8 +155,8 @@ impl LoadedFiles {
         let own = Arc::new(files::read_key_pair(&files.server.0, &files.server.1)?);
         if trust::is_version_1(&own.cert[0]) {
             tracing::warn!(
-                "{} is an X.509 version 1 certificate. Raftline's own clients reject it unless it is in their \
-                 trust file. To avoid that, {}",
+                "{} is an X.509 version 1 certificate. The `raftline` CLI rejects it unless --ca-cert \
+                 names this very certificate. Using your own file names, HOST and ADDRESS, {}",
                 files.server.0.display(),
                 trust::REISSUE_SERVER
             );
@@ -190,15 +190,16 @@ impl LoadedFiles {
 fn unidentified_reason(name: Option<&PeerName>, cluster: &str, node: NodeId) -> String {
     let cause = match name {
         Some(name) => format!(
-            "it must have the subject alternative name DNS:{}, and no other broker's name. Reissue the \
-             certificate, or correct --peer-tls-name. For a certificate that all brokers share, use a \
-             --peer-tls-name without {{id}}",
+            "its subject alternative names must include DNS:{} and must not name any other broker. Reissue \
+             the certificate, or correct --peer-tls-name. If all brokers share one certificate, leave \
+             {{id}} out of --peer-tls-name",
             name.of_node(node)
         ),
         None => format!(
-            "it lacks the subject alternative name URI:{uri}. Set --peer-tls-name to identify brokers by DNS \
-             name, or reissue it with: openssl x509 -req -in node.csr -CA ca.pem -CAkey ca.key -days 365 \
-             -extfile <(echo subjectAltName=DNS:HOST,URI:{uri}) -out node.pem",
+            "it lacks the subject alternative name URI:{uri}. If your certificates identify brokers by DNS \
+             name, set --peer-tls-name. Otherwise, with this broker's host name as HOST, reissue it with: \
+             openssl x509 -req -in node.csr -CA ca.pem -CAkey ca.key -days 365 -extfile <(echo \
+             subjectAltName=DNS:HOST,URI:{uri}) -out node.pem",
             uri = node_uri(cluster, node)
         ),
     };

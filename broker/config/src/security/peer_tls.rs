@@ -122,12 +122,16 @@ impl ServerCertVerifier for NodeVerifier {
         let identify = |holder| CertifiedPeer::of(&holder, &self.cluster, self.name.as_ref());
         match (Holder::of(shown).and_then(identify), self.node) {
             (None, _) => Err(Error::General(format!(
-                "the other broker's certificate does not identify a broker of cluster `{}`",
+                "the other broker's certificate does not identify a broker of cluster `{}`. It needs a DNS \
+                 name that matches --peer-tls-name, or the URI raftline://CLUSTER/node/ID",
                 self.cluster
             ))),
-            (Some(CertifiedPeer::Node(named)), Some(wanted)) if named != wanted => Err(Error::General(
-                format!("the other broker's certificate belongs to broker {named}, not to broker {wanted}"),
-            )),
+            (Some(CertifiedPeer::Node(named)), Some(wanted)) if named != wanted => {
+                Err(Error::General(format!(
+                    "the other broker's certificate belongs to broker {named}, not to broker {wanted}. \
+                    Check the address in --peer, and that broker's certificate file"
+                )))
+            }
             (Some(_), _) => Ok(ServerCertVerified::assertion()),
         }
     }

@@ -37,8 +37,9 @@ fn match_hostname(values: &mut Values, hostname: Option<&str>) -> Result<(), Con
     let mut names = hostname.match_indices('.').map(|(dot, _)| &hostname[..dot]).chain([hostname]);
     let found = names.find_map(|name| pattern.capture(name)).ok_or_else(|| {
         let expected = format!(
-            "a pattern that matches this machine's host name, `{}`. Node ids start at 1, so write {{id-1}} if \
-             the hosts are numbered from 0",
+            "a pattern that matches this machine's host name, `{}`. Note that {{id}} does not match 0, \
+             because node ids start at 1. If hosts are numbered from 0, write {{id-1}}: host 0 then gets \
+             node id 1",
             hostname.escape_debug()
         );
         invalid(values, KEY, expected)

@@ -111,7 +111,8 @@ impl ClockFile {
         let (file, text) = (self.file.clone(), now.encode(&self.boot_id));
         let written = tokio::task::spawn_blocking(move || replace(&file, &text)).await;
         if let Ok(Err(error)) = written {
-            tracing::debug!(%error, "failed to write the file that records whether this broker's clock is trusted");
+            tracing::debug!(file = %self.file.display(), %error, "failed to save the result of the check \
+                for clock jumps, so a restart may forget a recent jump. Check the disk if this repeats");
         }
         self
     }

@@ -92,8 +92,9 @@ fn scrub_step<D: Disk>(
                 bytes_left = bytes_left.saturating_sub(seen.bytes);
             }
             Err(error) => {
-                tracing::debug!(%error, "failed to list a directory, so the background check for corrupt log \
-                    files is postponed");
+                tracing::debug!(%error, "failed to list the partitions' log directories under --data-dir, \
+                    so the background check for corrupt log files is postponed. Check the disk if this \
+                    repeats");
                 return ControlFlow::Break(());
             }
         }

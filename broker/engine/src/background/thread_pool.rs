@@ -70,7 +70,8 @@ impl<J: Send + 'static> ThreadPool<J> {
             if let Err(error) = self.shared.start_thread(&mut state) {
                 tracing::warn!(
                     name = self.shared.name, %error,
-                    "failed to add a thread to a thread pool: the pool continues with its existing threads"
+                    "failed to start another worker thread, so disk operations may be slower. If this \
+                     repeats, raise the limit on threads (ulimit -u) or free some memory"
                 );
                 break;
             }

@@ -9,9 +9,10 @@ use raftline_shard::image::MetadataImage;
 pub(crate) fn log_recoveries(before: &MetadataImage, image: &MetadataImage) {
     if image.recoveries > before.recoveries {
         tracing::warn!(
-            epoch = image.recoveries,
-            "unsafe recovery: the metadata was recovered without a majority of its replicas, so recent metadata \
-             changes may be lost"
+            recovery_number = image.recoveries,
+            "unsafe recovery: the metadata was recovered without a majority of its replicas, so recent \
+             metadata changes may be lost. Check that recent changes to topics, configs, users and ACLs \
+             are still there"
         );
     }
     for topic in image.topics.changed_since(&before.topics).into_iter().filter_map(|id| image.topics.get(id))
@@ -23,9 +24,10 @@ pub(crate) fn log_recoveries(before: &MetadataImage, image: &MetadataImage) {
                 let partition = format!("{}/{index}", topic.name);
                 tracing::warn!(
                     partition,
-                    epoch,
+                    recovery_number = epoch,
                     "unsafe recovery: the partition was recovered without a majority of its replicas, so \
-                     acknowledged records may be lost"
+                     acknowledged records may be lost. Check whether its latest records need to be \
+                     produced again"
                 );
             }
         }

@@ -78,12 +78,20 @@ impl LocalController {
                 | ControllerCommand::ConfirmMetadata
         );
         let deadline = self.clock.after(limits::METADATA_COMMIT_TIMEOUT);
+        let busy = busy_text(&command);
         let event = |request| Event::ControllerCommand { request, command, deadline };
         let decided = match self.shards.ask(event).await {
-            Ok(OutReply::Shard(Reply::Controller(decided))) => decided?,
+            Ok(OutReply::Shard(Reply::Controller(decided))) => match (decided, busy) {
+                (Err(ControllerError::Busy), Some(text)) => return Err(Refused::busy(text)),
+                (decided, _) => decided?,
+            },
             // The shard is stuck.
             Ok(_) => return Err(ControllerError::OutcomeUnknown.into()),
-            Err(_) => return Err(ControllerError::Busy.into()),
+            Err(_) => {
+                let text = "nothing was done, because the broker is busy with other requests: try again in \
+                    a moment";
+                return Err(Refused::busy(text));
+            }
         };
         if changes_topics {
             // This broker's image already contains the change.
@@ -107,7 +115,26 @@ impl LocalController {
     }
 }
 
+/// Returns what [`ControllerError::Busy`] means for a command that has to wait for a change of the metadata voters.
+const fn busy_text(command: &ControllerCommand) -> Option<&'static str> {
+    match command {
+        ControllerCommand::RemoveBroker { .. } => Some(
+            "the broker is not removed yet, because another change is still in progress, such as the \
+             handover of its vote on metadata changes: try again in a moment",
+        ),
+        ControllerCommand::AdmitBroker { .. } => Some(
+            "the broker cannot join yet, because another change is still in progress, such as its earlier \
+             removal: try again in a moment",
+        ),
+        _ => None,
+    }
+}
+
 impl Refused {
+    fn busy(text: &str) -> Self {
+        Self { reason: Reason::Busy, text: text.to_owned(), leader: None }
+    }
+
     /// Returns true if a retry of the same command may succeed.
     #[must_use]
     pub const fn is_retriable(&self) -> bool {

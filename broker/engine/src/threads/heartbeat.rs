@@ -68,11 +68,10 @@ impl HeartbeatSender {
     /// Sends an event without blocking. If the channel is full, the event is dropped like a lost message, and the next
     /// heartbeat repeats its information.
     pub fn send(&self, news: HeartbeatEvent) {
-        if let Err(TrySendError::Full(news)) = self.0.try_send(news) {
+        if let Err(TrySendError::Full(_)) = self.0.try_send(news) {
             tracing::warn!(
-                ?news,
-                "this broker's heartbeat task is overloaded and dropped an event, so its view of broker \
-                 health may be outdated. If this repeats, check the broker's CPU load"
+                "this broker is too busy to process all heartbeats, so it may be slow to notice that \
+                 another broker went down or came back. If this repeats, check its CPU load"
             );
         }
     }
@@ -277,13 +276,17 @@ impl<S: PeerSender> HeartbeatThread<S> {
             LivenessChange::Condition(Condition { stuck, full, slow, clock_off, .. }) => {
                 let ills = [
                     (!stuck.is_empty())
-                        .then_some("its disk or some of the threads that serve its partitions are stalled"),
+                        .then_some("it is stalled on some of its partitions, usually because its disk hangs"),
                     full.then_some("its disk is full"),
                     slow.then_some("its disk is slow"),
-                    clock_off.then_some("its clock jumped or differs from the other brokers' clocks"),
+                    clock_off.then_some(
+                        "its clock jumped or is over a minute off, which pauses time-based \
+                        retention there",
+                    ),
                 ];
                 let ills: Vec<&str> = ills.into_iter().flatten().collect();
-                tracing::warn!(%peer, "broker {peer} is unhealthy: {}", ills.join("; "));
+                tracing::warn!(%peer, "broker {peer} is unhealthy: {}. Check that broker's machine and its \
+                    log", ills.join("; "));
             }
         }
     }
@@ -308,8 +311,7 @@ fn log_own(before: &Condition, now: &Condition) {
              cluster trust-clock` with this broker's id"
         ),
         (true, false) => tracing::info!(
-            "this broker's wall clock is trusted again, so time-based retention \
-            resumes"
+            "time-based retention resumes, because this broker's wall clock is considered correct again"
         ),
         (false, false) | (true, true) => {}
     }

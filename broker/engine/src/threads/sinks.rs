@@ -215,9 +215,9 @@ impl TurnReplies {
                 Some(sink) => sink.send(reply),
                 // The shard was stuck, and the request has already received an error.
                 None => tracing::debug!(
-                    request = request.0,
-                    ?reply,
-                    "dropped a second reply to a request that was already answered"
+                    request_number = request.0,
+                    "dropped a late reply, because the client had already received an error while the \
+                     broker was stalled. No action is needed"
                 ),
             }
         }

@@ -81,7 +81,7 @@ fn fetch_of_a_corrupt_entry_fails_and_closes_the_replica() {
     assert!(reason.contains("damaged at byte"), "{reason}");
     assert_eq!(failed(&answers), [GROUP]);
     let (reply, answers) = fetch(&mut machine, 0);
-    assert!(format!("{reply:?}").contains("is offline or still loading"), "{reply:?}");
+    assert!(format!("{reply:?}").contains("the replica is not online"), "{reply:?}");
     assert!(failed(&answers).is_empty());
     assert_other_group_works(&mut machine);
 }

@@ -79,10 +79,7 @@ fn reads_of_a_closed_group_return_a_descriptive_error() {
     machine.effects.push(world::read_effect(0, 9, 1, 1));
     machine.turn();
     let (_, reply) = machine.world.replies.pop().unwrap();
-    assert!(
-        format!("{reply:?}").contains("this broker's replica of Raft group 7 is offline or still loading"),
-        "{reply:?}"
-    );
+    assert!(format!("{reply:?}").contains("the replica is not online. Retry in a moment"), "{reply:?}");
     machine.effects.push(Effect::FindOffset {
         request: RequestId(1),
         group: GROUP,

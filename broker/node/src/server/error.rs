@@ -44,28 +44,36 @@ pub enum ServeError {
     )]
     Exposed { key: &'static str, address: String },
     /// The signal handlers could not be installed.
-    #[error("failed to install signal handlers: {0}")]
+    #[error(
+        "cannot set up the handling of signals such as SIGTERM: {0}. Raise the limit on open files \
+        (ulimit -n), and start the broker again"
+    )]
     Signals(std::io::Error),
     /// This node's metadata replica cannot be read.
-    #[error("this broker's copy of the cluster's metadata cannot be used: {reason}")]
+    #[error(
+        "this broker's copy of the cluster's metadata cannot be used, and cannot be repaired from \
+        another broker. {reason}"
+    )]
     Metadata { reason: String },
     /// The data directory is a copy of another one. Starting with `--adopt-copy-token` and this token accepts it.
-    #[error("{reason}. To adopt the copy, start with --adopt-copy-token {token}")]
+    #[error(
+        "{reason}. If you made the copy while the broker was stopped, and it has not run since, the \
+        copy is safe to use: start with --adopt-copy-token {token}"
+    )]
     Copy { reason: String, token: String },
     /// Other brokers still run Raftline's first release, which does not support a rolling upgrade to this version.
     #[error(
-        "Not started, and the data directory is unchanged: the first release of Raftline is running on \
-         {peers}, and this version cannot talk to it. To upgrade, stop all brokers, then start all of them \
-         with this version. To postpone the upgrade, start this broker with the first release again"
+        "Not started, and the data directory is unchanged: the first release of Raftline (0.1.0) is \
+         running on {peers}, and this version cannot talk to it. To upgrade, stop all brokers, then start \
+         all of them with this version. To postpone the upgrade, start this broker with 0.1.0 again"
     )]
     OldPeers { peers: String },
     /// The data directory is from the first release, and a peer's address is not configured, so the broker cannot check
     /// whether that peer still runs the first release.
     #[error(
-        "Not started, and the data directory is unchanged: --peer has no address for broker {node}. The \
-         data directory comes from the first release of Raftline, so this broker must first check that \
-         broker {node} no longer runs that release. To upgrade, stop all brokers, then start all of them \
-         with this version and their previous --peer options"
+        "Not started, and the data directory is unchanged: --peer has no address for broker {node}. An \
+         upgrade from Raftline 0.1.0 needs every broker's address, to check that none still runs 0.1.0. \
+         Stop all brokers, then start them with this version and their previous --peer options"
     )]
     UnnamedOldPeer { node: NodeId },
     /// The cluster rejected this node.
@@ -78,8 +86,18 @@ pub enum ServeError {
         action: &'static str,
         error: std::io::Error,
     },
+    /// The data directory, or a file in it, cannot be accessed.
+    #[error(
+        "{action} {}: {error}. Check that the directory exists, and that the broker's user can write to it",
+        path.display()
+    )]
+    Path { action: &'static str, path: std::path::PathBuf, error: std::io::Error },
     /// The gRPC server failed.
-    #[error("the gRPC server failed: {0}")]
+    #[error(
+        "the gRPC server failed ({}). Start the broker again. If this repeats, report it with `raftline \
+         debug bundle`",
+        raftline_peer::error_chain(.0)
+    )]
     Transport(#[from] tonic::transport::Error),
 }
 

@@ -177,7 +177,12 @@ impl Registrant<'_> {
                     }
                     Ok(Err(refused)) => return Err(ServeError::Rejected(refused.text)),
                     Err(error) => {
-                        tracing::debug!(address, %error, "failed to register this broker with the controller: retrying")
+                        let error = describe(&error);
+                        tracing::debug!(
+                            address,
+                            error,
+                            "failed to register this broker with the controller: retrying"
+                        )
                     }
                 }
             }
@@ -242,14 +247,29 @@ async fn fetch_members(config: &Config, identity: &Identity, peers: &Peers) -> R
                 Err(status) if status.code() == Code::FailedPrecondition => {
                     return Err(ServeError::Rejected(status.message().to_owned()));
                 }
-                Err(status) => status.message().to_owned(),
+                Err(status) => describe(&status),
             };
             // Log each reason only once.
             if told.insert(address, why.clone()).as_ref() != Some(&why) {
-                tracing::warn!(address, why, "cannot join through the broker at {address} yet: retrying");
+                tracing::warn!(
+                    address,
+                    why,
+                    "cannot join through the broker at {address} yet: retrying. \
+                    If this persists, check that the broker is running, and that --join names its gRPC \
+                    address"
+                );
             }
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
+    }
+}
+
+/// Returns a failed request's message and its root cause. The status's own `Display` would print debug output.
+fn describe(status: &tonic::Status) -> String {
+    let causes = std::iter::successors(std::error::Error::source(status), |cause| cause.source());
+    match causes.last().map(ToString::to_string).filter(|cause| !status.message().contains(cause)) {
+        Some(cause) => format!("{}: {cause}", status.message()),
+        None => status.message().to_owned(),
     }
 }
 

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use raftline_security::resolver::Resolver;
 use tokio::net::TcpListener;
 
-use super::{Ready, ServeError, io};
+use super::{Ready, ServeError};
 use raftline_api_kafka as kafka;
 use raftline_config::security::{AclMode, ListenerSecurity, SecurityConfig};
 use raftline_config::{Config, KafkaListener, TableListener};
@@ -70,8 +70,8 @@ pub(super) async fn check_exposure(config: &Config) -> Result<(), ServeError> {
         tracing::warn!("{}", exposure_warning(&exposed, security));
     } else if !local.is_empty() {
         tracing::info!(
-            "these listeners need no login, so they accept connections on loopback only: {}. To open them \
-             to other machines without a login, see --insecure-listen",
+            "these listeners accept connections on loopback only, and need no login: {}. To serve other \
+             machines, give them another address, with a login (docs/security.md) or with --insecure-listen",
             local.join(", ")
         );
     }
@@ -105,7 +105,8 @@ pub(super) async fn listen(config: &Config) -> Result<Listeners, ServeError> {
     let grpc = bind_socket(&config.grpc)
         .await
         .map_err(|error| ServeError::Listen { address: config.grpc.clone(), error })?;
-    let bound = grpc.local_addr().map_err(|error| io("failed to get the gRPC listener's address", error))?;
+    let bound =
+        grpc.local_addr().map_err(|error| ServeError::Listen { address: config.grpc.clone(), error })?;
     let advertised = config.advertise_grpc.clone().unwrap_or_else(|| advertised(config, bound));
     let (kafka, http) = (listen_for_kafka(config).await?, listen_for_http(config).await?);
     let (etcd, redis) = (listen_for_etcd(config).await?, listen_for_redis(config).await?);
@@ -118,7 +119,7 @@ async fn listen_for_etcd(config: &Config) -> Result<Option<(TcpListener, String)
     let (socket, bound, advertised) =
         bind_for_table(listener, &config.data_dir.join(ETCD_ADDRESS_FILE), failed).await?;
     let table = &config.tables.etcd_table;
-    tracing::info!(etcd = %bound, advertised, %security, table, "listening for etcd's clients");
+    tracing::info!(etcd = %bound, advertised, %security, keys_stored_in_topic = table, "listening for etcd's clients");
     let scheme = if security.needs_tls() { "https" } else { "http" };
     Ok(Some((socket, format!("{scheme}://{advertised}"))))
 }
@@ -129,7 +130,7 @@ async fn listen_for_redis(config: &Config) -> Result<Option<(TcpListener, String
     let (socket, bound, advertised) =
         bind_for_table(listener, &config.data_dir.join(REDIS_ADDRESS_FILE), failed).await?;
     let table = &config.tables.redis_table;
-    tracing::info!(redis = %bound, advertised, %security, table, "listening for Redis clients");
+    tracing::info!(redis = %bound, advertised, %security, keys_stored_in_topic = table, "listening for Redis clients");
     Ok(Some((socket, advertised)))
 }
 
@@ -155,7 +156,7 @@ async fn listen_for_http(config: &Config) -> Result<Option<(TcpListener, String)
         .await
         .map_err(|error| ServeError::ListenForHttp { address: bind.clone(), error })?;
     let bound =
-        socket.local_addr().map_err(|error| io("failed to get the HTTP listener's address", error))?;
+        socket.local_addr().map_err(|error| ServeError::ListenForHttp { address: bind.clone(), error })?;
     let advertised = config.advertise_http.clone().unwrap_or_else(|| with_port(bind, bound));
     write_address(&config.data_dir.join(HTTP_ADDRESS_FILE), bound)?;
     tracing::info!(http = %bound, advertised, security = %config.security.http, "listening for HTTP");
@@ -176,8 +177,9 @@ async fn listen_for_kafka(config: &Config) -> Result<Vec<kafka::Listener>, Serve
         let socket = bind_socket(bind)
             .await
             .map_err(|error| ServeError::ListenForKafka { address: bind.clone(), error })?;
-        let bound =
-            socket.local_addr().map_err(|error| io("failed to get the Kafka listener's address", error))?;
+        let bound = socket
+            .local_addr()
+            .map_err(|error| ServeError::ListenForKafka { address: bind.clone(), error })?;
         let advertised = advertise.clone().unwrap_or_else(|| with_port(bind, bound));
         for file in kafka_address_files(config, name) {
             write_address(&file, bound)?;
@@ -235,7 +237,7 @@ pub(super) fn write_address(path: &Path, bound: SocketAddr) -> Result<(), ServeE
             Ok(())
         }
         written => {
-            written.map_err(|error| io("failed to write the listener's address to the data directory", error))
+            written.map_err(|error| super::at_path("cannot write a listener's address to", path, error))
         }
     }
 }

@@ -176,9 +176,10 @@ fn log_progress(shard: u32, unknown: Option<&Unknown>) {
         ),
         Some(Unknown::Groups) => {}
         None => tracing::info!(
-            shard,
-            "this broker rebuilt a lost Raft state file and was readmitted to the cluster. Each replica \
-             votes in elections again once it has caught up with its leader"
+            directory = %format_args!("shard-{shard}"),
+            "this broker rebuilt a lost Raft state file with the other brokers' help, and was readmitted \
+             to the cluster. Each replica votes in elections again once it has caught up. No action is \
+             needed"
         ),
     }
 }

@@ -55,8 +55,8 @@ pub(super) async fn wait_if_removed(
 /// removal before the transport has recorded it.
 pub(super) fn record_removal(ended: &Result<(), ServeError>, config: &Config, identity: &Identity) {
     if let Some(Err(error)) = removal_message(ended, config).map(|message| identity.mark_refused(message)) {
-        tracing::warn!(%error, "failed to record this broker's removal in its data directory, so it needs \
-            one more restart to rejoin");
+        tracing::warn!(%error, "failed to record this broker's removal in its data directory. Its next \
+            start will therefore fail, and only the start after that rejoins the cluster. Check the disk");
     }
 }
 

@@ -44,20 +44,20 @@ pub(super) struct ServerTasks {
 impl ServerTasks {
     /// Waits until a server ends or a background task panics, and returns the error.
     pub(super) async fn failed(&mut self) -> ServeError {
-        let unasked = || std::io::Error::other("the listener ended unexpectedly");
+        let unasked = || bug("the listener ended unexpectedly");
         tokio::select! {
             served = &mut self.grpc => match served {
                 Ok(Err(error)) => error.into(),
                 Ok(Ok(())) => io("failed to serve gRPC clients", unasked()),
-                Err(error) => io("failed to serve gRPC clients", std::io::Error::other(error)),
+                Err(error) => io("failed to serve gRPC clients", bug(error)),
             },
             served = &mut self.kafka => {
-                io("failed to serve Kafka clients", served.map_or_else(std::io::Error::other, |()| unasked()))
+                io("failed to serve Kafka clients", served.map_or_else(bug, |()| unasked()))
             }
             served = &mut self.http => {
-                io("failed to serve HTTP clients", served.map_or_else(std::io::Error::other, |()| unasked()))
+                io("failed to serve HTTP clients", served.map_or_else(bug, |()| unasked()))
             }
-            error = failure(&mut self.tasks) => io("a background task failed", std::io::Error::other(error)),
+            error = failure(&mut self.tasks) => io("a background task failed", bug(error)),
         }
     }
 
@@ -82,6 +82,14 @@ impl ServerTasks {
         }
         self.tasks.shutdown().await;
     }
+}
+
+/// Adds the next step to a failure that only a bug can cause.
+fn bug(cause: impl std::fmt::Display) -> std::io::Error {
+    std::io::Error::other(format!(
+        "{cause}. This is a bug in Raftline. Start the broker again, and report it with `raftline debug \
+         bundle`"
+    ))
 }
 
 /// Waits until a task panics. Tasks that finish normally are ignored.

@@ -33,6 +33,10 @@ pub(super) async fn connect(
     }
 }
 
+/// The error for a peer that cannot take part in a rolling upgrade.
+pub(super) const FIRST_RELEASE: &str = "the other broker runs the first release of Raftline (0.1.0), which \
+    cannot be mixed with this version: stop all brokers, then start all of them with this version";
+
 /// Finds out why a peer closed a Raft connection without a reply, by sending it an empty gRPC request.
 ///
 /// Returns `None` if that request shows nothing wrong, or times out.
@@ -45,9 +49,7 @@ pub(super) async fn diagnose(connector: &PeerConnector, node: NodeId, address: &
         };
         let status = PeerClient::new(channel).coordinate(CoordinateRequest::default()).await.err()?;
         let error = if status.code() == Code::Unimplemented {
-            "the other broker runs the first release of Raftline, which cannot be mixed with this version: \
-             stop all brokers, then start all of them with this version"
-                .to_owned()
+            FIRST_RELEASE.to_owned()
         } else {
             // The status's own `Display` would add the debug form of its cause.
             with_causes(status.message().to_owned(), status.source())
@@ -58,7 +60,9 @@ pub(super) async fn diagnose(connector: &PeerConnector, node: NodeId, address: &
 }
 
 fn not_reached(error: &(dyn Error + 'static)) -> LinkFailure {
-    LinkFailure::NotReached { error: error_chain(error), found: address_state(error) }
+    // rustls puts this prefix before the reason why a certificate was rejected.
+    let text = error_chain(error).replace("unexpected error: ", "");
+    LinkFailure::NotReached { error: text, found: address_state(error) }
 }
 
 /// A connection whose handshake the peer has answered. Frames are written only while [`OutboundConnection::verdict`] is

@@ -23,13 +23,23 @@ pub(super) fn plan(image: &MetadataImage, changes: &[AccessRecord]) -> Plan {
         );
         return Err(ControllerError::InvalidFeatureLevel { why });
     }
-    at_most("number of users, ACLs and quotas changed in one request", changes.len(), ACCESS_CHANGES_MAX)?;
+    at_most(
+        "number of users, ACLs and quotas changed in one request",
+        changes.len(),
+        ACCESS_CHANGES_MAX,
+        "Split the request",
+    )?;
     let mut after = image.access.clone();
     for change in changes {
         check(change).map_err(|why| ControllerError::InvalidAccess { why })?;
         after.apply(change);
     }
-    at_most("number of users, ACLs and quotas in the cluster", after.count(), ACCESS_RECORDS_MAX)?;
+    at_most(
+        "number of users, ACLs and quotas in the cluster",
+        after.count(),
+        ACCESS_RECORDS_MAX,
+        "Delete unused ones first",
+    )?;
     let records: Vec<_> = changes.iter().cloned().map(MetadataRecord::Access).collect();
     Ok((records, ControllerReply::Done))
 }
@@ -75,7 +85,9 @@ fn check_credential(
 fn check_quota(entity: &QuotaEntity, kind: QuotaKind) -> Result<(), String> {
     let is_client = entity.user.is_some() || entity.client_id.is_some();
     if is_client == entity.ip.is_some() {
-        return Err("a quota must name either an ip address alone, or a user, a client id or both".into());
+        return Err("a quota must name a user, a client id or an ip address. A user and a client id can be \
+            combined, but an ip address must stand alone"
+            .into());
     }
     match (kind, is_client) {
         (QuotaKind::Connections, true) => {

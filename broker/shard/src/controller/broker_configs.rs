@@ -102,9 +102,10 @@ pub(super) fn alter(image: &MetadataImage, node: NodeId, changes: &BTreeMap<Stri
             configs.remove(name);
             continue;
         };
-        at_most("length of a config value in bytes", value.len(), TEXT_BYTES_MAX)?;
-        check(name, value, image.feature_level)
-            .map_err(|why| invalid(name, value, ConfigFault::Value(why)))?;
+        at_most("length of a config value in bytes", value.len(), TEXT_BYTES_MAX, "Use a shorter value")?;
+        let is_dynamic = BROKER_CONFIG_KEYS.iter().any(|key| key.name == name);
+        let fault = if is_dynamic { ConfigFault::Value } else { ConfigFault::NotSettable };
+        check(name, value, image.feature_level).map_err(|why| invalid(name, value, fault(why)))?;
         configs.insert(name.clone(), value.clone());
     }
     let record = (configs != before).then_some(MetadataRecord::BrokerConfigured { node, configs });
@@ -119,8 +120,8 @@ fn check(name: &str, value: &str, feature_level: u32) -> Result<(), String> {
     let Some(key) = BROKER_CONFIG_KEYS.iter().find(|key| key.name == name) else {
         let names = BROKER_CONFIG_KEYS.map(|key| key.name).join(", ");
         return Err(format!(
-            "only {names} can be changed at runtime; set other broker configs with flags or the configuration \
-         file"
+            "it is not a dynamic config. Set it with a raftlined flag or in the configuration file. Only \
+             these can be changed at runtime: {names}"
         ));
     };
     key.check(value)

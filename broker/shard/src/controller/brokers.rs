@@ -24,9 +24,19 @@ pub(super) fn register(situation: Situation<'_>, broker: &BrokerRecord) -> Plan 
     let broker = &BrokerRecord { rack, ..broker.clone() };
     let listeners = broker.kafka.iter().flat_map(|(name, address)| [name, address]);
     for text in core::iter::once(&broker.grpc_address).chain(listeners).chain(&broker.rack) {
-        at_most("length of a broker's address in bytes", text.len(), limits::TEXT_BYTES_MAX)?;
+        at_most(
+            "length of a broker's address or rack in bytes",
+            text.len(),
+            limits::TEXT_BYTES_MAX,
+            "Shorten the overlong --advertise-grpc, --advertise-kafka or --rack",
+        )?;
     }
-    at_most("number of Kafka listeners of one broker", broker.kafka.len(), limits::KAFKA_LISTENERS_MAX)?;
+    at_most(
+        "number of Kafka listeners of one broker",
+        broker.kafka.len(),
+        limits::KAFKA_LISTENERS_MAX,
+        "Remove some --kafka listeners",
+    )?;
     let BrokerRecord { node, incarnation, .. } = *broker;
     if image.removed.contains(&(node, incarnation)) {
         return Err(ControllerError::DiskRemoved { node, incarnation });
@@ -43,7 +53,12 @@ pub(super) fn register(situation: Situation<'_>, broker: &BrokerRecord) -> Plan 
         Some(known) if known == broker => records.clear(),
         Some(_) => {}
         None => {
-            at_most("number of brokers in the cluster", image.brokers.len() + 1, limits::BROKERS_MAX)?;
+            at_most(
+                "number of brokers in the cluster",
+                image.brokers.len() + 1,
+                limits::BROKERS_MAX,
+                "Remove an unused broker first, with `raftline cluster remove`",
+            )?;
             check_left_metadata_group(situation, node)?;
         }
     }
@@ -92,8 +107,9 @@ pub(super) fn remove(
         Some(broker) if broker.incarnation == incarnation => {}
         Some(broker) => {
             return refuse(format!(
-                "the request names disk id {incarnation}, but the broker's data directory has the disk id \
-                 {}. Check the disk id",
+                "the broker now has a different data directory (id {}) than the one that this request is \
+                 about (id {incarnation}). It may have been replaced already: check `raftline cluster \
+                 nodes`",
                 broker.incarnation
             ));
         }
@@ -124,11 +140,10 @@ pub(super) fn remove(
     }
     if is_lost {
         if is_voter && voting.len() == 2 {
-            return refuse(
-                "only two brokers vote on metadata changes, and the other broker alone is not a majority. \
-                 Restore this broker's data directory instead"
-                    .to_string(),
-            );
+            return refuse(format!(
+                "only two brokers vote on metadata changes, so no change can be made without broker \
+                 {node}. Start it with its data directory. If that is lost, see `raftline cluster recover`"
+            ));
         }
         if let Some(why) = rebuilds::why_needed(image, node, removal) {
             return refuse(why);
@@ -142,8 +157,8 @@ pub(super) fn remove(
             after.iter().filter(|node| !alive.contains(node)).map(NodeId::to_string).collect();
         if down.len() * 2 >= after.len() {
             return refuse(format!(
-                "too many of the remaining brokers that vote on metadata changes are down, so they could \
-                 not form a majority. First start, remove or replace broker {}",
+                "without it, too few brokers would be up to form a majority for metadata changes. Brokers \
+                 that are down: {}. Start them first, or remove or replace them",
                 down.join(", ")
             ));
         }

@@ -21,7 +21,7 @@ use raftline_proto::entry::EntryBody;
 use raftline_proto::ids::{ClusterId, EntryId, Incarnation, Membership, NodeId};
 use raftline_proto::limits::METADATA_RECORDS_MAX;
 use raftline_proto::metadata::MetadataRecord;
-use raftline_proto::payload::encode_metadata;
+use raftline_proto::payload::{PayloadError, encode_metadata};
 use raftline_proto::time::Monotonic;
 use raftline_raft::types::ProposeError;
 
@@ -104,10 +104,21 @@ impl Controller {
         }
         let (records, reply) = plan(situation(image, context), command)?;
         // Reject records that cannot be encoded before proposing them: an unreadable entry would stop every replica.
-        encode_metadata(&records).map_err(|_| ControllerError::LimitExceeded {
-            what: "size of one metadata change",
-            asked: records.len() as u64,
-            max: METADATA_RECORDS_MAX as u64,
+        encode_metadata(&records).map_err(|error| {
+            let (what, asked, max) = match error {
+                PayloadError::TooLong { found, max, .. } => {
+                    ("length in bytes of a name or value", found as u64, max as u64)
+                }
+                PayloadError::Limit { found, max, .. } => {
+                    ("number of items in one list of the request", found, max)
+                }
+                _ => (
+                    "number of metadata changes in the request",
+                    records.len() as u64,
+                    METADATA_RECORDS_MAX as u64,
+                ),
+            };
+            ControllerError::LimitExceeded { what, asked, max, advice: "Make the request smaller" }
         })?;
         Ok((records, reply))
     }

@@ -110,7 +110,12 @@ pub fn check_dead_letter_topic(topic: &TopicImage) -> Result<(), String> {
 
 /// Plans a change of a group's configs.
 pub(super) fn alter(image: &MetadataImage, group: &str, changes: &BTreeMap<String, Option<String>>) -> Plan {
-    at_most("length of a share group's id in bytes", group.len(), SHARE_GROUP_ID_BYTES_MAX)?;
+    at_most(
+        "length of a share group's id in bytes",
+        group.len(),
+        SHARE_GROUP_ID_BYTES_MAX,
+        "Use a shorter id",
+    )?;
     let before = image.group_configs.get(group).cloned().unwrap_or_default();
     let mut configs = before.clone();
     for (name, value) in changes {
@@ -118,13 +123,13 @@ pub(super) fn alter(image: &MetadataImage, group: &str, changes: &BTreeMap<Strin
             configs.remove(name);
             continue;
         };
-        at_most("length of a config value in bytes", value.len(), VALUE_BYTES_MAX)?;
+        at_most("length of a config value in bytes", value.len(), VALUE_BYTES_MAX, "Use a shorter value")?;
         let Some(key) = GROUP_CONFIG_KEYS.iter().find(|key| key.name == name) else {
             let names = GROUP_CONFIG_KEYS.map(|key| key.name).join(", ");
             return Err(invalid(name, value, ConfigFault::UnknownForGroup { names }));
         };
-        check(image, group, key, value.trim())
-            .map_err(|why| invalid(name, value, ConfigFault::Value(why)))?;
+        let fault = if group.is_empty() { ConfigFault::NotSettable } else { ConfigFault::Value };
+        check(image, group, key, value.trim()).map_err(|why| invalid(name, value, fault(why)))?;
         configs.insert(name.clone(), value.clone());
     }
     let settings = ShareSettings::of(&configs);
@@ -147,7 +152,12 @@ pub(super) fn alter(image: &MetadataImage, group: &str, changes: &BTreeMap<Strin
         return Err(invalid(name, &format!("{value}"), ConfigFault::Value(why)));
     }
     if before.is_empty() && !configs.is_empty() {
-        at_most("number of groups with configs", image.group_configs.len() + 1, CONFIGURED_GROUPS_MAX)?;
+        at_most(
+            "number of groups in the cluster that have their own configs",
+            image.group_configs.len() + 1,
+            CONFIGURED_GROUPS_MAX,
+            "Reset the configs of unused groups first",
+        )?;
     }
     let record =
         (configs != before).then(|| MetadataRecord::GroupConfigured { group: group.into(), configs });
@@ -159,7 +169,7 @@ fn check(image: &MetadataImage, group: &str, key: &ConfigKey, value: &str) -> Re
         return Err(upgrade_hint(SHARES_LEVEL, image.feature_level));
     }
     if group.is_empty() {
-        return Err("the group id is empty".into());
+        return Err("the group id is empty. Name the group to configure".into());
     }
     key.check(value)?;
     if *key == OFFSET_RESET && start_position(value).is_none() {
@@ -232,7 +242,7 @@ pub const DEAD_LETTER_PREFIX: &str = "dlq.";
 /// The config that names a group's dead-letter topic (KIP-1191).
 pub const DEAD_LETTER_TOPIC: ConfigKey = key(
     "errors.deadletterqueue.topic.name",
-    text("a topic name that starts with dlq., or empty"),
+    text("empty, or a topic name with the prefix `dlq.`, such as dlq.orders"),
     "",
     "The topic that receives a dead-letter record for each record that the group gives up on. Without this \
      topic, such records are skipped.",
@@ -274,7 +284,8 @@ const OFFSET_RESET: ConfigKey = key(
     "share.auto.offset.reset",
     text("earliest, latest, or by_duration: and an ISO 8601 duration, such as by_duration:PT2H"),
     "latest",
-    "Where the group starts to read a topic that it has not read before.",
+    "Where the group starts to read a topic that it has not read before: at the earliest record, at the \
+     latest, or a given time ago (by_duration:PT2H for two hours).",
 );
 const DELIVERY_LIMIT: ConfigKey = key(
     "share.delivery.count.limit",

@@ -73,8 +73,7 @@ pub(crate) fn assign(
     image: &MetadataImage,
     assignment: &[Vec<NodeId>],
 ) -> Result<Vec<PartitionRecord>, ControllerError> {
-    let why = |why| ControllerError::InvalidAssignment { why };
-    check_assignment(assignment, |node| image.brokers.contains_key(&node)).map_err(why)?;
+    check_registered(assignment, |node| image.brokers.contains_key(&node)).map_err(invalid_assignment)?;
     let next = image.next_group.get().max(1);
     let record = |(replicas, ordinal): (&Vec<NodeId>, u64)| PartitionRecord {
         group: GroupId(next + ordinal),
@@ -89,6 +88,26 @@ pub(crate) fn assign(
 /// # Errors
 /// Returns a message that describes the first problem.
 pub fn check_assignment(assignment: &[Vec<NodeId>], is_there: impl Fn(NodeId) -> bool) -> Result<(), String> {
+    check_replicas(assignment, is_there, "is down")
+}
+
+/// Like [`check_assignment`], where `is_there` says whether a broker is registered.
+pub(super) fn check_registered(
+    assignment: &[Vec<NodeId>],
+    is_there: impl Fn(NodeId) -> bool,
+) -> Result<(), String> {
+    check_replicas(assignment, is_there, "is not in this cluster")
+}
+
+pub(super) fn invalid_assignment(why: String) -> ControllerError {
+    ControllerError::InvalidAssignment { why: format!("invalid replica assignment: {why}") }
+}
+
+fn check_replicas(
+    assignment: &[Vec<NodeId>],
+    is_there: impl Fn(NodeId) -> bool,
+    absence: &str,
+) -> Result<(), String> {
     let replication = assignment.first().map_or(0, Vec::len);
     for replicas in assignment {
         let distinct: BTreeSet<NodeId> = replicas.iter().copied().collect();
@@ -107,7 +126,7 @@ pub fn check_assignment(assignment: &[Vec<NodeId>], is_there: impl Fn(NodeId) ->
         }
         if let Some(missing) = replicas.iter().find(|node| !is_there(**node)) {
             return Err(format!(
-                "a replica is assigned to broker {missing}, which is down or unknown: `raftline cluster nodes` \
+                "a replica is assigned to broker {missing}, which {absence}: `raftline cluster nodes` \
                  lists the brokers"
             ));
         }

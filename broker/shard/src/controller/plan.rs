@@ -181,7 +181,12 @@ fn alter_topic(image: &MetadataImage, name: &str, changes: &BTreeMap<String, Opt
     check_config_combination(&configs, topic.replication())?;
     internal_topics::check_altered(name, &configs)?;
     tables::check_altered(&topic.configs, &configs)?;
-    at_most("number of configs of one topic", configs.len(), limits::TOPIC_CONFIGS_MAX)?;
+    at_most(
+        "total number of configs set on the topic",
+        configs.len(),
+        limits::TOPIC_CONFIGS_MAX,
+        "Reset some of them to their defaults",
+    )?;
     if configs == topic.configs {
         return Ok((Vec::new(), ControllerReply::Done));
     }
@@ -226,7 +231,12 @@ fn add_partitions(situation: Situation<'_>, name: &str, total: u32, assignment: 
 fn check_replication(image: &MetadataImage, topic: &str, asked: u32) -> Result<usize, ControllerError> {
     let replication = usize::try_from(asked).unwrap_or(usize::MAX);
     // Every replica votes, and Raft panics if there are more than `VOTERS_MAX` voters.
-    at_most("number of replicas of one partition", replication, limits::VOTERS_MAX)?;
+    at_most(
+        "number of replicas of one partition",
+        replication,
+        limits::VOTERS_MAX,
+        "Ask for fewer replicas",
+    )?;
     // Consumer groups cannot work without their internal topic, so it may use cordoned brokers.
     let takes = |node: &&NodeId| internal_topics::is_internal(topic) || !is_cordoned(image, **node);
     let takers = image.brokers.keys().filter(takes).count();
@@ -239,7 +249,12 @@ fn check_replication(image: &MetadataImage, topic: &str, asked: u32) -> Result<u
 
 fn check_total(image: &MetadataImage, more: u32) -> Result<(), ControllerError> {
     let total = image.topics.partition_count().saturating_add(usize::try_from(more).unwrap_or(usize::MAX));
-    at_most("number of partitions in the cluster", total, CLUSTER_PARTITIONS_MAX)
+    at_most(
+        "number of partitions in the cluster",
+        total,
+        CLUSTER_PARTITIONS_MAX,
+        "Ask for fewer partitions, or delete unused topics",
+    )
 }
 
 fn created(id: TopicId, partitions: usize) -> ControllerReply {

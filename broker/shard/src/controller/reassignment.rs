@@ -3,7 +3,7 @@
 //! leader performs the membership changes and reports when they are done.
 
 use super::feature_levels::upgrade_hint;
-use super::placement::{check_assignment, check_capacity};
+use super::placement::{check_capacity, check_registered, invalid_assignment};
 use super::situation::{Plan, Situation, find_topic};
 use crate::image::TopicImage;
 use crate::limits::{MOVES_LEVEL, RECOVERY_LEVEL};
@@ -37,8 +37,8 @@ pub(super) fn place(
     }
     if let Some(UnsafeRecovery { survivor: Some(node), .. }) = partition.recovery() {
         let why = format!(
-            "{name}/{index} is being recovered on broker {node}. Try again once that broker leads the \
-             partition"
+            "{name}/{index} cannot be moved yet, because `raftline partition recover` is still restarting \
+             it on broker {node}. Try again once that broker leads the partition"
         );
         return Err(ControllerError::InvalidAssignment { why });
     }
@@ -47,9 +47,9 @@ pub(super) fn place(
             Some(_) if is_paused(partition) => partition.replicas.clone(),
             Some(changes) if !changes.returning.is_empty() => {
                 let why = format!(
-                    "the reassignment of {name}/{index} cannot be cancelled, because the partition would be \
-                     left with one copy fewer. One of its replicas is being rebuilt or is waiting for its \
-                     broker to return. To use other brokers, run `raftline partition move --replicas`"
+                    "the reassignment of {name}/{index} cannot be cancelled, because it restores a lost \
+                     replica. It finishes by itself once that replica's broker is up. To use other \
+                     brokers, run `raftline partition move --replicas`"
                 );
                 return Err(ControllerError::InvalidAssignment { why });
             }
@@ -59,8 +59,8 @@ pub(super) fn place(
         wanted => wanted.to_vec(),
     };
     let is_there = |node| image.brokers.contains_key(&node);
-    let refused = |why| ControllerError::InvalidAssignment { why };
-    check_assignment(slice::from_ref(&wanted), is_there).map_err(refused)?;
+    let refused = invalid_assignment;
+    check_registered(slice::from_ref(&wanted), is_there).map_err(refused)?;
     let changes = changes_of(partition);
     if let Some(node) = wanted.iter().find(|node| changes.lost.contains(node)) {
         let why = format!(
@@ -106,10 +106,15 @@ fn witnesses(
         if feature_level < RECOVERY_LEVEL {
             return Err(upgrade_hint(RECOVERY_LEVEL, feature_level));
         }
-        if !wanted.contains(&node) || partition.replicas.contains(&node) || former.contains(&node) {
+        if !wanted.contains(&node) {
             return Err(format!(
-                "broker {node} cannot be a witness (a replica that votes but stores no records). Choose a \
-                 broker that is in the new replica list and has never had the partition's records"
+                "broker {node} cannot be a witness, because it is not in the new replica list. Add it there"
+            ));
+        }
+        if partition.replicas.contains(&node) || former.contains(&node) {
+            return Err(format!(
+                "broker {node} cannot be a witness (a replica that votes but stores no records), because \
+                 it has or once had a full replica of this partition. Choose another broker"
             ));
         }
         witnesses.push(node);
@@ -123,20 +128,23 @@ fn witnesses(
     };
     if let Some(node) = wanted.iter().find(is_unasked) {
         return Err(format!(
-            "broker {node} has been a witness of the partition (a replica that only votes), so it cannot \
-             store the partition's records. Choose another broker, or use --witness to add broker {node} as \
-             a witness again"
+            "broker {node} has been a witness of the partition (a replica that only votes), and a witness \
+             can never become a full replica. Choose another broker, or use --witness to add broker {node} \
+             as a witness again"
         ));
     }
     let of_wanted: Vec<&NodeId> = wanted.iter().filter(|node| witnesses.contains(node)).collect();
     match of_wanted[..] {
         [] => Ok(witnesses),
         [node] if wanted.len() >= 3 && wanted.first() != Some(node) => Ok(witnesses),
-        [.., node] => Err(format!(
-            "broker {node} is a witness of the partition (a replica that only votes). A replica list with a \
-             witness must have at least two full replicas, must start with a full replica, and may have only \
-             one witness"
-        )),
+        [.., node] => {
+            let rule = match of_wanted.len() {
+                1 if wanted.len() < 3 => "so the list needs at least two full replicas as well",
+                1 => "so it cannot be first in the list, which is the preferred leader's place",
+                _ => "and so is another broker in the list. Keep only one witness",
+            };
+            Err(format!("broker {node} is a witness of the partition (a replica that only votes), {rule}"))
+        }
     }
 }
 

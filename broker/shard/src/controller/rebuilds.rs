@@ -198,9 +198,9 @@ pub(super) fn why_needed(image: &MetadataImage, node: NodeId, removal: Removal) 
     });
     if !coming.is_empty() {
         return Some(format!(
-            "the partitions {coming} are being moved to the broker, and may already need its replicas to \
-             form a majority. Run `raftline cluster cancel {node}` first to cancel the moves. If that \
-             command reports that a replica is being rebuilt, wait for the rebuild to finish"
+            "the partitions {coming} are being moved to the broker, and could lose their majority without \
+             it. Cancel those moves first with `raftline cluster cancel {node}`. A move that rebuilds a \
+             lost replica cannot be cancelled, so wait for it"
         ));
     }
     let stuck = partition_names(image, |partition| {
@@ -234,9 +234,9 @@ pub fn why_irreplaceable(
         partition_names(image, |it| it.replicas.len() > 1 && it.replicas.contains(&node) && !is_led(it));
     (!unled.is_empty()).then(|| {
         format!(
-            "no other broker leads {unled}, so the replicas on this broker may still be needed to elect a \
-             leader or to recover records. Start the brokers that are down. If that is not possible, run \
-             `raftline partition recover` first"
+            "no other broker leads {unled}, so broker {node} may hold the only copy of their latest \
+             records. Start the brokers that are down. If that is not possible, run `raftline partition \
+             recover` first"
         )
     })
 }

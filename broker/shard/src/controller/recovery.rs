@@ -28,8 +28,8 @@ pub(super) fn recover_partition(
     let before = changes_of(partition);
     if before.wish != wish {
         return Err(refused(format!(
-            "the replicas of {name}/{index} have changed since the recovery was planned, so it may no longer \
-             be needed. Check the partition's state before you try again"
+            "the replicas of {name}/{index} have changed while this command ran, so a recovery may no \
+             longer be needed. Check `raftline cluster health` before you try again"
         )));
     }
     // The replica that the operator saw may have been removed since, which means that the others have a leader.
@@ -42,7 +42,10 @@ pub(super) fn recover_partition(
             true => format!("has no records of {name}/{index}"),
             false => "does not answer".into(),
         };
-        return Err(refused(format!("broker {survivor} {why}. Choose another broker to recover from")));
+        return Err(refused(format!(
+            "broker {survivor}, whose copy was to be kept, {why}. Choose another \
+            broker with --to"
+        )));
     }
     let (epoch, last) = before.recovery.map_or((0, Term::ZERO), |last| (last.epoch, last.term));
     let term = next_epoch(situation.image, term.max(last).max(before.settled))?;
@@ -79,7 +82,9 @@ pub(super) fn next_epoch(image: &MetadataImage, term: Term) -> Result<Term, Cont
     }
     if term.0 > TERM_MAX - 2 * RECOVERY_TERMS {
         return Err(refused(
-            "a recovery must raise the Raft term, but the term is already too close to its maximum".into(),
+            "no further recovery is possible, because each one raises the Raft term, which has reached its \
+             maximum. This indicates a bug: please report it with `raftline debug bundle`"
+                .into(),
         ));
     }
     Ok(Term(term.0 + RECOVERY_TERMS))
@@ -102,8 +107,8 @@ pub(super) fn check_lost(
             |image: &MetadataImage| image.brokers.get(node).is_some_and(|it| it.incarnation == *disk);
         if !has_it(situation.image) && !has_it(whole) {
             return Err(refused(format!(
-                "broker {node} is not registered with data directory id {disk} in this cluster, although the \
-                 request lists that directory as lost. Check the brokers and try again"
+                "broker {node} was replaced or removed while this command ran. Run the command again to \
+                 check the current brokers. Detail: its data directory {disk} is no longer registered"
             )));
         }
     }
@@ -112,8 +117,8 @@ pub(super) fn check_lost(
         if answers == lost.contains(&(broker.node, broker.incarnation)) {
             let state = if answers { "reachable" } else { "unreachable" };
             return Err(refused(format!(
-                "the cluster has changed since the recovery was planned. Broker {} is now {state}. Run the \
-                 recovery again to make a new plan",
+                "the cluster has changed while this command ran: broker {} is now {state}. Run the command \
+                 again if a recovery is still needed",
                 broker.node
             )));
         }
@@ -171,8 +176,8 @@ pub const fn unused_producer_id(image: &MetadataImage) -> ProducerId {
 
 pub(super) fn has_majority() -> ControllerError {
     refused(
-        "the metadata group needs no recovery, because a majority of the brokers that vote in it is \
-         responding. To replace a lost broker, run `raftline cluster replace NODE`"
+        "the cluster's metadata needs no recovery, because a majority of its replicas is up. To replace a \
+         lost broker, run `raftline cluster replace NODE`"
             .into(),
     )
 }

@@ -100,7 +100,12 @@ fn register(
         return Err(ControllerError::SchemaIdTaken { id });
     }
     if !context.is_empty() && !schemas.has_context(context) {
-        at_most("number of schema contexts", schemas.named_context_count() + 1, SCHEMA_CONTEXTS_MAX)?;
+        at_most(
+            "number of schema contexts",
+            schemas.named_context_count() + 1,
+            SCHEMA_CONTEXTS_MAX,
+            "Use an existing context",
+        )?;
     }
     let mut added_bytes = VERSION_BYTES;
     if schemas.subject(subject).is_none() {
@@ -120,7 +125,12 @@ fn register(
     if versions.is_some_and(|versions| versions.get(&version).is_some_and(|known| known.id != id)) {
         return Err(ControllerError::SchemasChanged);
     }
-    at_most("number of versions of a subject", versions.map_or(0, BTreeMap::len) + 1, SUBJECT_VERSIONS_MAX)?;
+    at_most(
+        "number of versions of a subject",
+        versions.map_or(0, BTreeMap::len) + 1,
+        SUBJECT_VERSIONS_MAX,
+        "Permanently delete old versions first",
+    )?;
     records.push(MetadataRecord::SubjectVersion {
         subject: subject.to_owned(),
         version,
@@ -146,9 +156,10 @@ fn check_settings(
     configs: &BTreeMap<String, String>,
 ) -> Result<(), ControllerError> {
     at_most(
-        "length of a subject's setting in bytes",
+        "length in bytes of the longest value in the subject's config",
         configs.values().map(String::len).max().unwrap_or(0),
         TEXT_BYTES_MAX,
+        "Use a shorter value",
     )?;
     if subject.is_empty() || configs.is_empty() {
         return Ok(());
@@ -166,7 +177,12 @@ fn check_settings(
 }
 
 fn check_subject_count(schemas: &Schemas) -> Result<(), ControllerError> {
-    at_most("subjects", schemas.subject_count() + 1, SUBJECTS_MAX)
+    at_most(
+        "number of subjects",
+        schemas.subject_count() + 1,
+        SUBJECTS_MAX,
+        "Permanently delete unused subjects first",
+    )
 }
 
 /// Checks that the registry stays within its memory limit after adding `added_bytes`. Only the controller checks this,
@@ -176,7 +192,8 @@ fn check_memory(schemas: &Schemas, added_bytes: u64) -> Result<(), ControllerErr
     let asked = schemas.bytes() + added_bytes;
     if added_bytes > 0 && asked > SCHEMAS_BYTES_MAX {
         let what = "total size of the schema registry in bytes";
-        return Err(ControllerError::LimitExceeded { what, asked, max: SCHEMAS_BYTES_MAX });
+        let advice = "Permanently delete unused subjects or versions first";
+        return Err(ControllerError::LimitExceeded { what, asked, max: SCHEMAS_BYTES_MAX, advice });
     }
     Ok(())
 }
@@ -228,5 +245,5 @@ fn check_unreferenced(
 }
 
 fn check_name(subject: &str) -> Result<(), ControllerError> {
-    at_most("length of a subject's name in bytes", subject.len(), TEXT_BYTES_MAX)
+    at_most("length of a subject's name in bytes", subject.len(), TEXT_BYTES_MAX, "Use a shorter name")
 }

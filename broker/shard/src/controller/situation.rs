@@ -45,9 +45,15 @@ pub(super) fn find_topic<'a>(
     image.topics.named(name).ok_or_else(|| ControllerError::UnknownTopic { name: name.to_owned() })
 }
 
-pub(super) fn at_most(what: &'static str, asked: usize, max: usize) -> Result<(), ControllerError> {
+/// Checks a length or a count against its limit. `advice` is the user's next step.
+pub(super) fn at_most(
+    what: &'static str,
+    asked: usize,
+    max: usize,
+    advice: &'static str,
+) -> Result<(), ControllerError> {
     if asked > max {
-        return Err(ControllerError::LimitExceeded { what, asked: asked as u64, max: max as u64 });
+        return Err(ControllerError::LimitExceeded { what, asked: asked as u64, max: max as u64, advice });
     }
     Ok(())
 }

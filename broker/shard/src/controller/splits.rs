@@ -51,6 +51,7 @@ pub(super) fn plan(
                 "number of regions (ranges of hash slots) of one Redis table",
                 topic.partitions.len() + 1,
                 REGIONS_MAX.into(),
+                "This table cannot be split further: put new keys in another table",
             )?;
             map.begin_split(slot);
             records.push(MetadataRecord::PartitionsAdded { id, partitions: place()? });

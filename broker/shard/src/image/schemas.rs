@@ -268,7 +268,7 @@ impl Schemas {
     pub(crate) fn remove_version(&mut self, subject: &str, number: u32) -> Result<(), &'static str> {
         let (name, mut image) = self.named(subject);
         let version = Arc::make_mut(&mut image).versions.remove(&number);
-        let id = version.ok_or("the version to remove does not exist")?.id;
+        let id = version.ok_or("the schema version to remove does not exist")?.id;
         let (context, mut changed) = self.context(context_of(subject));
         changed.versions.remove_mut(&(id, Arc::clone(&name), number));
         self.contexts.insert_mut(Arc::clone(&context), changed);

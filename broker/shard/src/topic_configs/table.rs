@@ -190,9 +190,9 @@ pub(super) const RAFTLINE_TABLE: ConfigKey = key(
     Text,
     Value("none"),
     Words(&["none", "etcd", "redis", "redis-sharded"]),
-    "Makes a new topic a key-value table. etcd: a table for etcd's API. redis: a table for Redis' protocol. \
-     redis-sharded: a Redis table whose partitions (regions) each hold a range of hash slots and can split. \
-     This config cannot be changed later.",
+    "Makes a new topic a key-value store, called a table. Use etcd for etcd clients, redis for Redis \
+     clients, or redis-sharded for a Redis table that spreads its keys over several partitions. This \
+     config cannot be changed later.",
 );
 
 pub(super) const RAFTLINE_TABLE_QUOTA_BYTES: ConfigKey = key(
@@ -200,9 +200,9 @@ pub(super) const RAFTLINE_TABLE_QUOTA_BYTES: ConfigKey = key(
     Long,
     Value("1073741824"),
     Integer { min: 1, max: i64::MAX },
-    "The size limit of a table's keys and values, with 100 bytes added for each key and lease. Above it, \
-     writes that grow the table are rejected. In a sharded Redis table, the limit applies to each region \
-     (partition). Topics that are not tables ignore it.",
+    "The maximum size in bytes of a key-value table (see raftline.table), or of each partition of a \
+     sharded table. Writes that would exceed it are rejected. Each key and each etcd lease counts 100 \
+     extra bytes. Other topics ignore it.",
 );
 
 pub(super) const RAFTLINE_TABLE_REGION_BYTES: ConfigKey = key(
@@ -218,9 +218,9 @@ pub(super) const RAFTLINE_TABLE_REGIONS: ConfigKey = key(
     "raftline.table.regions",
     Text,
     Value(""),
-    Free("the list that the controller maintains"),
-    "The first hash slot of each region (partition) of a sharded Redis table. A plus sign marks a region \
-     that a split is still filling. This config is read-only.",
+    Free("read-only: hash slots separated by commas, such as 0,8192"),
+    "The first Redis hash slot of each partition of a sharded Redis table. A plus sign marks a new \
+     partition whose keys are still being copied to it. This config is read-only.",
 );
 
 /// The config that controls whether compressed batches are validated. It may be set at any feature level. That is safe
@@ -428,7 +428,7 @@ pub const CONFIG_KEYS: [ConfigKey; 44] = [
         "unclean.leader.election.enable",
         Boolean,
         "false",
-        "only a replica with every committed record can lead",
+        "Raftline does not support unclean leader election",
         "Accepted only as false: a replica that lacks committed records is never elected.",
     ),
 ];

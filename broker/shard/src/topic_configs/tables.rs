@@ -119,7 +119,14 @@ pub(crate) fn check_altered(before: &Configs, after: &Configs) -> Result<(), Con
     }
     let differs = |(key, value): &(ConfigKey, String)| after.get(key.name).map(|it| it.trim()) != Some(value);
     match required().into_iter().find(differs).filter(|_| is_table(after)) {
-        Some((key, value)) => Err(refusal(&key, after, format!("a table needs the value {value}"))),
+        Some((key, value)) => Err(refusal(
+            &key,
+            after,
+            format!(
+                "this topic is a key-value table (see \
+            raftline.table), and a table needs the value {value}"
+            ),
+        )),
         None => Ok(()),
     }
 }
@@ -136,8 +143,8 @@ pub(crate) fn check_partitions(configs: &Configs, partitions: u32) -> Result<(),
         "a sharded Redis table gains a partition only when one of its regions (ranges of hash slots) \
          splits. Use `raftline table split` instead"
     } else {
-        "a table has exactly one partition, so that all its changes are ordered. To spread the load, create \
-         more tables instead"
+        "this topic is a key-value table, and a table has exactly one partition so that all its changes \
+         are ordered. To spread the load, create more tables instead"
     };
     Err(ControllerError::InvalidAssignment { why: why.to_owned() })
 }

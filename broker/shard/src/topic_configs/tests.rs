@@ -23,7 +23,9 @@ fn fault(error: &ControllerError) -> (String, Option<String>) {
     let ControllerError::InvalidConfig { name, fault, .. } = error else { panic!("{error:?}") };
     match fault {
         ConfigFault::Value(why) => (name.clone(), Some(why.clone())),
-        ConfigFault::Unknown { .. } | ConfigFault::UnknownForGroup { .. } => (name.clone(), None),
+        ConfigFault::Unknown { .. } | ConfigFault::UnknownForGroup { .. } | ConfigFault::NotSettable(_) => {
+            (name.clone(), None)
+        }
     }
 }
 
@@ -86,7 +88,7 @@ fn invalid_values_are_rejected_with_the_reason() {
         (
             "unclean.leader.election.enable",
             "true",
-            "only a replica with every committed record can lead; it must be false",
+            "Raftline does not support unclean leader election; it must be false",
         ),
         ("segment.index.bytes", "3", "out of range; it must be from 4 to 2147483647"),
         ("compression.zstd.level", "23", "out of range; it must be from -131072 to 22"),

@@ -376,9 +376,11 @@ pub enum ControllerError {
     /// A length or a count exceeds its limit.
     LimitExceeded {
         what: &'static str,
-        /// The requested length or count.
+        /// The length or count that the request would lead to.
         asked: u64,
         max: u64,
+        /// The user's next step, as a sentence.
+        advice: &'static str,
     },
 }
 
@@ -397,6 +399,8 @@ pub enum ConfigFault {
     },
     /// The value is invalid. The text gives the reason and the valid values.
     Value(String),
+    /// The config cannot be set to any value. The text gives the reason.
+    NotSettable(String),
 }
 
 /// Formats the error for users, with its cause and the next step.
@@ -449,9 +453,7 @@ impl fmt::Display for ControllerError {
                     "the topic cannot have {asked} partitions: the number must be from {min} to {max}"
                 )
             }
-            Self::InvalidAssignment { why } => {
-                write!(formatter, "invalid replica assignment: {why}")
-            }
+            Self::InvalidAssignment { why } => formatter.write_str(why),
             Self::InvalidSplit { why } => write!(formatter, "cannot split the Redis table region: {why}"),
             Self::InvalidFeatureLevel { why } => formatter.write_str(why),
             Self::InvalidReplication { asked, brokers } => write!(
@@ -483,6 +485,9 @@ impl fmt::Display for ControllerError {
                     DisplayName(name)
                 )
             }
+            Self::InvalidConfig { name, fault: ConfigFault::NotSettable(why), .. } => {
+                write!(formatter, "Cannot set {}: {why}", DisplayName(name))
+            }
             Self::IncarnationMismatch { node, known, found } => write!(
                 formatter,
                 "the data directory of broker {node} was emptied or swapped (its id is {found} instead of \
@@ -503,18 +508,15 @@ impl fmt::Display for ControllerError {
             Self::InvalidRecovery { why } => write!(formatter, "the recovery was rejected: {why}"),
             Self::InvalidAccess { why } => formatter.write_str(why),
             Self::InvalidVoters { asked, why } => {
-                write!(formatter, "the metadata group cannot have {asked} voters: {why}")
+                write!(formatter, "the cluster's metadata cannot have {asked} voters: {why}")
             }
             Self::BrokerFull { node, held, asked, kept, max } => {
-                write!(formatter, "broker {node} can hold {max} replicas. It has {held}")?;
-                if *kept > 0 {
-                    write!(formatter, ", reserves {kept} for the consumer offsets topic")?;
-                }
+                let room = max.saturating_sub(*held).saturating_sub(*kept);
                 write!(
                     formatter,
-                    ", and would get {asked} more with this request. Ask for fewer partitions or replicas, \
-                     or raise the broker's limit. The broker's startup log names the resource that sets the \
-                     limit (file descriptors, memory maps or disk size)"
+                    "broker {node} can hold {max} replicas and has room for {room} more, but this request \
+                     needs {asked}. Ask for fewer partitions or replicas, or give that broker more open \
+                     files, memory maps or disk space (its startup log says which)"
                 )
             }
             Self::SchemasChanged => formatter.write_str(
@@ -532,9 +534,13 @@ impl fmt::Display for ControllerError {
                  register that first",
                 DisplayName(subject)
             ),
-            Self::SchemaIdTaken { id } => write!(formatter, "another schema has the id {id}"),
-            Self::LimitExceeded { what, asked, max } => {
-                write!(formatter, "{what}: {asked} requested, but the limit is {max}")
+            Self::SchemaIdTaken { id } => write!(
+                formatter,
+                "another schema has the id {id}. Choose an \
+                unused id, or omit the id"
+            ),
+            Self::LimitExceeded { what, asked, max, advice } => {
+                write!(formatter, "the {what} would be {asked}, but the limit is {max}. {advice}")
             }
         }
     }

@@ -150,8 +150,8 @@ impl ShardAlarm {
     pub const KINDS: [&str; 4] = ["raft", "offset_gap", "record_ignored", "unexpected"];
 
     /// The only reason for skipping a metadata record that is not a bug. It includes its own advice.
-    pub(crate) const NEWER_FEATURE_LEVEL: &str = "the cluster's feature level (the set of features that it \
-        may use) is higher than this broker's version supports: run a newer Raftline";
+    pub(crate) const NEWER_FEATURE_LEVEL: &str = "the cluster uses a higher feature level than this \
+        broker's version supports. Its metadata is now incomplete: run a newer Raftline";
 
     /// Returns a short, fixed label for this alarm's variant.
     #[must_use]
@@ -173,7 +173,8 @@ impl fmt::Display for ShardAlarm {
             Self::OffsetGap { entry, expected, found } => write!(
                 formatter,
                 "log entry {} of term {} begins at offset {found}, but the previous entry ends at offset \
-                 {expected}. The cause is corruption or a bug: keep the log files for a bug report",
+                 {expected}. Consumers may see wrong offsets there. Check the disk, keep the partition's \
+                 files, and report it with `raftline debug bundle`",
                 entry.index, entry.term
             ),
             Self::RecordIgnored { entry, reason } if *reason == Self::NEWER_FEATURE_LEVEL => write!(

@@ -258,7 +258,7 @@ fn a_voter_is_removed_only_if_a_majority_of_the_rest_is_up() {
     world.end(N3, End::Killed);
     world.run_for(std::time::Duration::from_secs(3));
     let refused = world.remove(N2, Removal::Drained).expect_err("one of two would be up");
-    assert!(refused.to_string().contains("replace broker 3"), "{refused}");
+    assert!(refused.to_string().contains("Brokers that are down: 3."), "{refused}");
     world.join_empty(N4, Incarnation(4));
     world.until("the new broker is seen as up", |world| world.remove(N2, Removal::Drained).ok());
     world.end(N2, End::Killed);

@@ -209,7 +209,12 @@ fn a_replication_factor_above_the_voter_limit_is_rejected() {
             *replication = Some(asked);
         }
         let (what, max) = ("number of replicas of one partition", 9);
-        let expected = ControllerError::LimitExceeded { what, asked: u64::from(asked), max };
+        let expected = ControllerError::LimitExceeded {
+            what,
+            asked: u64::from(asked),
+            max,
+            advice: "Ask for fewer replicas",
+        };
         assert_eq!(world.command(command), Err(expected));
     }
     assert_eq!(world.nodes[&leader].last(GroupId::COORDINATOR), before, "nothing is appended");

@@ -98,7 +98,7 @@ fn a_rebuild_cannot_be_cancelled_like_a_reassignment() {
     world.until("a new replica", |world| world.describe(N2, group)?.failure.is_none().then_some(()));
     world.end(N2, End::Killed);
     let refused = world.place(&[]).expect_err("one copy fewer");
-    assert!(refused.to_string().contains("being rebuilt"), "{refused}");
+    assert!(refused.to_string().contains("restores a lost replica"), "{refused}");
     world.start(N2);
     world.rebuilt(N2, group, &replicas);
 }

@@ -131,7 +131,7 @@ fn metadata_recovery_rejects_unknown_disks_even_after_a_power_loss() {
         lost: [N2, N3].map(|node| (node, Incarnation(disk(node)))).to_vec(),
     };
     let refused = world.command_on(N1, without(|_| 77)).expect_err("those were other disks");
-    assert!(refused.to_string().contains("broker 2 is not registered with data directory"), "{refused}");
+    assert!(refused.to_string().contains("broker 2 was replaced or removed"), "{refused}");
     assert_eq!(world.command_on(N1, without(|node| node.0.into())), Err(ControllerError::Busy), "accepted");
 }
 

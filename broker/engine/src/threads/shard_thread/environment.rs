@@ -227,7 +227,7 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
                 tracing::debug!(
                     partition = partition(),
                     %term,
-                    ?leader,
+                    leader = leader.map(|leader| leader.0),
                     ?role,
                     "a replica's Raft role or term changed"
                 );
@@ -252,7 +252,10 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
     }
 
     fn first_commit(&mut self, group: GroupId, term: Term) {
-        tracing::debug!(target: HAND_OVER_TARGET, partition = self.links.view.name_of(group), %term, "first commit as leader");
+        tracing::debug!(
+            target: HAND_OVER_TARGET, partition = self.links.view.name_of(group), %term,
+            "this broker now serves the partition, after its first commit as leader"
+        );
     }
 
     fn alarm(&mut self, group: GroupId, alarm: ShardAlarm) {
@@ -282,7 +285,7 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
 
     fn segments_installed(&mut self, group: GroupId, through: Index) {
         tracing::info!(
-            partition = self.links.view.name_of(group), %through,
+            partition = self.links.view.name_of(group), last_log_index = %through,
             "the replica copied the leader's segment files to catch up"
         );
     }
@@ -315,7 +318,8 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
     }
 
     fn in_sync(&mut self, group: GroupId, term: Term, nodes: Vec<NodeId>) {
-        tracing::debug!(partition = self.links.view.name_of(group), %term, ?nodes,
+        tracing::debug!(partition = self.links.view.name_of(group), %term,
+            brokers = %nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(","),
             "the in-sync replicas changed");
         self.links.view.set_in_sync(group, term, nodes);
         self.leaders_changed = true;
