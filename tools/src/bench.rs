@@ -212,6 +212,9 @@ async fn partitions_of(client: &Client, topic: &str) -> anyhow::Result<u32> {
     match metadata.topics.into_iter().next() {
         Some(found) if found.error.is_none() => Ok(u32::try_from(found.partitions.len())?),
         Some(found) => bail!("{}", found.error.map(|error| error.message).unwrap_or_default()),
-        None => bail!("the broker returned no metadata for topic `{topic}`"),
+        None => bail!(
+            "internal error: the broker's reply has neither metadata nor an error for topic `{topic}`. \
+             Check that this CLI and the brokers run the same Raftline version"
+        ),
     }
 }

@@ -27,7 +27,10 @@ pub fn run(args: BrokerArgs) -> ExitCode {
             _ = kill_process(getpid(), Signal::KILL);
         };
         if let Err(error) = std::thread::Builder::new().name("parent".into()).spawn(watch) {
-            crate::output::note(&format!("error: cannot start a thread: {error}"));
+            crate::output::note(&format!(
+                "error: the broker did not start, because it cannot create a thread: {error}. Check the \
+                 free memory and the process limit (ulimit -u)"
+            ));
             return ExitCode::FAILURE;
         }
     }

@@ -282,7 +282,12 @@ async fn trust_clock(common: &GlobalOptions, node: NodeId) -> anyhow::Result<Exi
 
 async fn snapshot_metadata(common: &GlobalOptions) -> anyhow::Result<()> {
     common.client().await?.admin().snapshot_metadata().await?;
-    membership::print_outcome(common, &json!({ "done": true }), "Took a snapshot of the cluster metadata")
+    membership::print_outcome(
+        common,
+        &json!({ "done": true }),
+        "Took a snapshot of the cluster metadata, so that the brokers can delete old entries of its Raft \
+         log. The snapshot is not a backup",
+    )
 }
 
 /// Returns the name under which a replica is shown: `topic/partition`, a label for the metadata log, or else its Raft

@@ -251,11 +251,12 @@ impl Printer {
         let ConsumedRecord { topic, partition, offset, key, value, .. } = &mut record;
         for (decoder, (name, bytes)) in self.decoders.into_iter().zip([("key", key), ("value", value)]) {
             if let (Some(decoder), Some(bytes)) = (decoder, bytes) {
+                let (found, needed) = (bytes.len(), decoder.width().unwrap_or_default());
                 let misfit = || {
                     format!(
-                        "--{name}-decoder cannot decode the {name} at offset {offset} of {topic}/{partition}, \
-                         because its length is wrong for that decoder. To see the raw bytes, use --{name}-decoder \
-                         hex"
+                        "--{name}-decoder cannot decode the {name} at offset {offset} of \
+                         {topic}/{partition}, because the {name} has {found} bytes, but the decoder needs \
+                         exactly {needed}. To see the raw bytes, use --{name}-decoder hex"
                     )
                 };
                 *bytes = decoder.decode(bytes).with_context(misfit)?.into();

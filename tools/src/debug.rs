@@ -58,7 +58,7 @@ pub async fn run(common: &GlobalOptions, DebugCommand::Bundle { out }: DebugComm
     let missing: String = bundle.missing.iter().map(|line| format!("missing: {line}\n")).collect();
     bundle.files.push((
         "about.txt".to_owned(),
-        format!("by raftline {} at {now}\n{missing}", env!("CARGO_PKG_VERSION")),
+        format!("Debug bundle created by raftline {} at {now}\n{missing}", env!("CARGO_PKG_VERSION")),
     ));
     bundle.write(&mut file, &name, now.as_second().unsigned_abs()).with_context(cannot)?;
     file.persist_noclobber(&path).map_err(|failed| failed.error).with_context(cannot)?;

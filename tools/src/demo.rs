@@ -101,7 +101,10 @@ async fn run_to_verdict(common: &GlobalOptions, args: &DemoArgs) -> anyhow::Resu
     let replicas_identical = match compare_replicas(&mut processes, args.nodes) {
         Ok(identical) => identical,
         Err(error) => {
-            teller.say(&format!("the replicas' logs cannot be compared: {error:#}"));
+            teller.say(&format!(
+                "the demo fails, because it cannot read the replicas' logs to compare them. Check the \
+                 disk, then run it again.\nCause: {error:#}"
+            ));
             false
         }
     };
@@ -218,7 +221,10 @@ impl Scenario<'_> {
             found.and_then(|info| info.leader_node)
         };
         let Some(node) = leader_of(busiest) else {
-            bail!("partition {busiest} has no leader, although the demo has not killed a broker yet")
+            bail!(
+                "partition {busiest} has no leader, although the demo has not killed a broker yet. The \
+                 machine may be overloaded: run the demo again"
+            )
         };
         let led = (0..PARTITIONS).map(PartitionIndex).filter(|partition| leader_of(*partition) == Some(node));
         let led: BTreeSet<PartitionIndex> = led.collect();

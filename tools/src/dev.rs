@@ -131,14 +131,14 @@ async fn supervise(common: &GlobalOptions, args: &DevArgs, processes: &mut Proce
                 _ => continue,
             };
             let pid = processes.pid(node);
-            let more = pid
-                .map_or(format!("if you did not stop the broker yourself, see node-{node}.log"), |pid| {
-                    format!("process {pid}")
-                });
-            common.print(
-                &format!("broker {node} has {event}: {more}\n"),
-                &json!({ "event": event, "node": node, "pid": pid }),
-            )?;
+            let text = match pid {
+                Some(pid) => format!("broker {node} has {event}: process {pid}\n"),
+                None => format!(
+                    "broker {node} has exited. If you did not stop it yourself, see {}\n",
+                    processes.folder().join(format!("node-{node}.log")).display()
+                ),
+            };
+            common.print(&text, &json!({ "event": event, "node": node, "pid": pid }))?;
         }
     }
 }

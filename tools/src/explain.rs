@@ -8,6 +8,7 @@ mod partition;
 use crate::cluster::health::Health;
 use crate::cluster::{ClusterSnapshot, take_snapshot};
 use crate::global_options::GlobalOptions;
+use crate::output::brokers;
 use crate::output::printable;
 use crate::partition::PartitionArg;
 use crate::timeouts;
@@ -137,13 +138,4 @@ fn unhealthy(sight: &ClusterSnapshot) -> Explanation {
     let evidence =
         problems.into_iter().chain(warnings.iter().map(|warning| format!("warning: {warning}"))).collect();
     Explanation { cause, sentence, evidence }
-}
-
-/// Formats node ids as `broker 1` or `brokers 1, 2 and 3`.
-fn brokers(nodes: &[u32]) -> String {
-    match nodes {
-        [] => "no broker".to_owned(),
-        [one] => format!("broker {one}"),
-        [some @ .., last] => format!("brokers {} and {last}", crate::output::nodes(some).replace(',', ", ")),
-    }
 }

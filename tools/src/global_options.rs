@@ -87,7 +87,10 @@ impl GlobalOptions {
         let problem =
             || self.login.certificate_problem().map(|problem| format!("\n{problem}")).unwrap_or_default();
         Client::connect(self.brokers.clone(), config).await.map_err(|error| match error {
-            ConnectError::Unreachable { tried } => anyhow!(
+            // The broker is up in this case, and the message has its own advice.
+ConnectError::Unreachable { tried } if tried.to_string().contains("does not answer in TLS") => {
+anyhow!("{tried}{}", problem()) }
+ConnectError::Unreachable { tried } => anyhow!(
                 "no broker answered ({tried}): is the cluster up? If the address is wrong, set it with --brokers \
                  or RAFTLINE_BROKERS. To start a local broker, run `raftline broker --dev`{}",
                 problem()

@@ -57,7 +57,7 @@ pub async fn run(common: &GlobalOptions, args: LockArgs) -> anyhow::Result<ExitC
     // This future is first polled once the lock has turned out to be taken.
     let give_up = async {
         if !args.no_wait {
-            note(&format!("Waiting for lock {name}"));
+            note(&format!("Waiting for lock `{name}`, which another process holds"));
             interruption = Some(signals.stop_requested().await);
         }
     };
@@ -66,7 +66,10 @@ pub async fn run(common: &GlobalOptions, args: LockArgs) -> anyhow::Result<ExitC
         if let Some(signal) = interruption {
             return Ok(ExitCode::from(signal_exit_code(signal.as_raw())));
         }
-        note(&format!("The command was not run: lock {name} is taken. Omit --no-wait to wait for it."));
+        note(&format!(
+            "The command was not run: another process holds the lock `{name}`. Omit --no-wait to wait for \
+             it."
+        ));
         return Ok(ExitCode::from(LOCK_TAKEN));
     };
     let result = tokio::select! {
@@ -75,7 +78,11 @@ pub async fn run(common: &GlobalOptions, args: LockArgs) -> anyhow::Result<ExitC
         () = std::future::ready(()) => supervise(&args, &lock, &mut signals).await,
     };
     if let Err(error) = lock.release().await {
-        note(&format!("warning: lock {name} was not released, and expires within {} s: {error}", args.ttl));
+        note(&format!(
+            "warning: the lock `{name}` was not released. No action is needed, because it expires within \
+             {} s.\nCause: {error}",
+            args.ttl
+        ));
     }
     result.map(ExitCode::from)
 }
@@ -84,9 +91,12 @@ pub async fn run(common: &GlobalOptions, args: LockArgs) -> anyhow::Result<ExitC
 async fn ensure_table(client: &Client, table: &str) -> anyhow::Result<()> {
     match client.table(table).revision().await {
         Err(TableError::NotFound { .. }) => match client.admin().create_table(&NewTable::new(table)).await {
-            Err(error) if error.code() != Some(ErrorCode::TopicExists) => {
-                Err(error).with_context(|| format!("cannot create table `{table}` for the lock"))
-            }
+            Err(error) if error.code() != Some(ErrorCode::TopicExists) => Err(error).with_context(|| {
+                format!(
+                    "locks are stored in table `{table}` (a topic of that name), which is missing and \
+                     cannot be created"
+                )
+            }),
             _ => Ok(()),
         },
         result => Ok(result.map(drop)?),
@@ -100,7 +110,10 @@ async fn supervise(args: &LockArgs, lock: &Lock, signals: &mut ForwardedSignals)
     // The prefix RAFTLINE_ would make a nested `raftline` warn about unknown settings.
     command.env("LOCK_TABLE", &args.table).env("LOCK_KEY", lock.key());
     command.env("LOCK_FENCING_TOKEN", lock.token().to_string());
-    let mut tree = ProcessTree::new().context("cannot track the command's processes")?;
+    let mut tree = ProcessTree::new().context(
+        "the command was not run, because raftline cannot supervise child processes here. Check whether a \
+         sandbox forbids prctl(PR_SET_CHILD_SUBREAPER). The system reported",
+    )?;
     if let Err(error) = tree.spawn(&mut command) {
         note(&format!("error: cannot run `{}`: {error}", args.command[0].display()));
         return Ok(if error.kind() == ErrorKind::NotFound { NOT_FOUND } else { NOT_EXECUTABLE });
@@ -115,8 +128,9 @@ async fn supervise(args: &LockArgs, lock: &Lock, signals: &mut ForwardedSignals)
                 // Signal first, because writing to stderr can block.
                 tree.stop(grace).await;
                 note(&format!(
-                    "error: the command was stopped, because lock {} was lost: its lease ended or its key was \
-                     deleted. Check `raftline cluster health`, or increase --ttl",
+                    "error: the command was stopped, because the lock `{}` was lost. Unless someone \
+                     deleted the lock, it could not be renewed within --ttl. Check `raftline cluster \
+                     health`, and increase --ttl if this repeats",
                     printable(&args.name)
                 ));
                 return Ok(LOCK_LOST);

@@ -13,7 +13,7 @@ use crate::output::{self, OutputFormat, print, print_json, table};
 use clap::{Args, Subcommand};
 use location::LogLocation;
 use raftline_proto::batch::BatchView;
-use raftline_proto::command::Command;
+use raftline_proto::command::{Command, TrimReason};
 use raftline_proto::entry::{BatchInfo, EntryBody, EntryHeader, EntryInfo};
 use raftline_proto::ids::{GroupId, Index};
 use raftline_proto::producers::ProducerState;
@@ -140,7 +140,7 @@ fn dump_entries(
                         let (key, value) = (lossy(record.key), lossy(record.value));
                         writeln!(
                             out,
-                            "    offset {} time {} {key}: {value}",
+                            "    offset {}, timestamp {}, key {key}, value {value}",
                             record.offset,
                             record.timestamp.get()
                         )?;
@@ -159,12 +159,13 @@ fn entry_name(header: &EntryHeader) -> String {
 
 /// Formats an entry as one line. For a compacted batch, includes the number of remaining records.
 fn entry_text(header: &EntryHeader, body: &EntryBody, view: Option<&BatchView>) -> String {
-    let place = format!("group {} entry {}", header.group, header.id);
+    let place = format!("Raft group {}, {}:", header.group, entry_name(header));
     match body {
         EntryBody::NoOp => format!("{place} no-op"),
         EntryBody::Data(BatchInfo { role: BatchRole::Marker(marker), producer: Some(producer), .. }) => {
             format!(
-                "{place} offset {}, {} marker of producer {} epoch {}, transaction {}, coordinator epoch {}",
+                "{place} offset {}, {} marker of producer {} (epoch {}), transaction number {}, \
+                 coordinator epoch {}",
                 header.base_offset,
                 outcome_name(marker.outcome),
                 producer.id,
@@ -179,7 +180,10 @@ fn entry_text(header: &EntryHeader, body: &EntryBody, view: Option<&BatchView>) 
                     BatchRole::Transactional => format!(", transactional, epoch {}", producer.epoch),
                     BatchRole::Plain | BatchRole::Marker(_) => String::new(),
                 };
-                format!(" producer {} sequence {}{transactional}", producer.id, producer.base_sequence)
+                format!(
+                    ", producer {}, first sequence {}{transactional}",
+                    producer.id, producer.base_sequence
+                )
             });
             let last = header.base_offset + u64::from(header.record_count - 1);
             let left = view.map(|view| view.header().record_count).filter(|left| *left < header.record_count);
@@ -193,15 +197,15 @@ fn entry_text(header: &EntryHeader, body: &EntryBody, view: Option<&BatchView>) 
         EntryBody::Membership(membership) => {
             let voters: Vec<u32> = membership.voters.iter().map(|node| node.get()).collect();
             let learners: Vec<u32> = membership.learners.iter().map(|node| node.get()).collect();
-            format!("{place} voters {} learners {}", output::nodes(&voters), output::nodes(&learners))
+            format!("{place} voters {}, learners {}", output::nodes(&voters), output::nodes(&learners))
         }
         EntryBody::Metadata(records) => {
             let records: Vec<String> = records.iter().map(|record| format!("{record:?}")).collect();
             format!("{place} {}", records.join("; "))
         }
         EntryBody::Snapshot(SnapshotPart { part, is_last, records }) => {
-            let end = if *is_last { ", the last one" } else { "" };
-            format!("{place} part {part} of a snapshot{end}: {} records", records.len())
+            let end = if *is_last { " (the last)" } else { "" };
+            format!("{place} cluster metadata snapshot, part {part}{end}, with {} records", records.len())
         }
         EntryBody::Command(command) => format!("{place} {}", command_text(command)),
         EntryBody::Gap { offsets: 0 } => format!("{place} dropped by compaction"),
@@ -220,10 +224,51 @@ const fn outcome_name(outcome: Outcome) -> &'static str {
 }
 
 fn command_text(command: &Command) -> String {
+    match command {
+        Command::Compact { through, end_offset, tombstones_before, start_offset } => format!(
+            "compact the records below offset {end_offset} (through entry {through}), and remove \
+             tombstones below offset {tombstones_before}; log start offset {start_offset}"
+        ),
+        Command::TrimTo { offset, reason } => {
+            let why = match reason {
+                TrimReason::Asked => "requested by a client",
+                TrimReason::Age => "retention.ms",
+                TrimReason::Size => "retention.bytes",
+            };
+            format!("delete the records below offset {offset} ({why})")
+        }
+        Command::Producers { producers } if producers.is_empty() => {
+            "snapshot of idempotent producers: none".to_owned()
+        }
+        Command::Producers { producers } => {
+            let describe = |producer: &ProducerState| {
+                format!(
+                    "producer {} (epoch {}, last sequence \
+    {})",
+                    producer.id,
+                    producer.epoch,
+                    last_sequence(producer)
+                )
+            };
+            let producers: Vec<String> = producers.iter().map(describe).collect();
+            format!("snapshot of idempotent producers: {}", producers.join(", "))
+        }
+        Command::MachineSnapshot { part, is_last, state } => {
+            let end = if *is_last { " (the last)" } else { "" };
+            format!("state machine snapshot, part {part}{end}, {} bytes", state.len())
+        }
+    }
+}
+
+fn last_sequence(producer: &ProducerState) -> impl std::fmt::Display {
+    producer.batches.last().map_or(0, |batch| batch.last_sequence)
+}
+
+/// Returns the value of the JSON field `command`. Scripts may parse it, so its format must not change.
+fn command_json(command: &Command) -> String {
     let Command::Producers { producers } = command else { return format!("{command:?}") };
     let last = |producer: &ProducerState| {
-        let sequence = producer.batches.last().map_or(0, |batch| batch.last_sequence);
-        format!("{} epoch {} through sequence {sequence}", producer.id, producer.epoch)
+        format!("{} epoch {} through sequence {}", producer.id, producer.epoch, last_sequence(producer))
     };
     let producers: Vec<String> = producers.iter().map(last).collect();
     format!("Producers {{ {} }}", producers.join(", "))
@@ -266,7 +311,7 @@ fn entry_json(header: &EntryHeader, body: &EntryBody) -> Value {
         }
         EntryBody::Command(command) => {
             document["kind"] = "command".into();
-            document["command"] = command_text(command).into();
+            document["command"] = command_json(command).into();
         }
         EntryBody::Snapshot(SnapshotPart { part, is_last, records }) => {
             document["kind"] = "snapshot".into();
@@ -333,13 +378,13 @@ fn dump_segments(common: &GlobalOptions, place: &LogLocation) -> anyhow::Result<
                 segment.end.map_or_else(dash, |end| output::bytes(end.1)),
                 match (segment.live, clean_through(segment)) {
                     (false, _) if segment.blank => "empty".into(),
-                    (false, _) => "dead".into(),
-                    (true, None) => "live".into(),
-                    (true, Some(through)) => format!("live, compacted through {through}"),
+                    (false, _) => "obsolete".into(),
+                    (true, None) => "in use".into(),
+                    (true, Some(through)) => format!("in use, compacted through index {through}"),
                 },
             ]
         })
         .collect();
     let headings = ["FILE", ">SIZE", ">BASE INDEX", ">END INDEX", ">BASE OFFSET", ">USED", "STATE"];
-    Ok(print(&format!("group {}\n{}\n", place.group, table(&headings, &rows)))?)
+    Ok(print(&format!("Raft group {}\n{}\n", place.group, table(&headings, &rows)))?)
 }

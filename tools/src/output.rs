@@ -137,6 +137,15 @@ pub fn nodes(nodes: &[u32]) -> String {
     nodes.iter().map(u32::to_string).collect::<Vec<_>>().join(",")
 }
 
+/// Names brokers in a sentence, such as `broker 1` or `brokers 1, 2 and 3`.
+pub fn brokers(ids: &[u32]) -> String {
+    match ids {
+        [] => "no broker".to_owned(),
+        [one] => format!("broker {one}"),
+        [some @ .., last] => format!("brokers {} and {last}", nodes(some).replace(',', ", ")),
+    }
+}
+
 /// Formats a node id, or a dash for `None`.
 pub fn node(node: Option<u32>) -> String {
     node.map_or_else(|| "-".into(), |node| node.to_string())

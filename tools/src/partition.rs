@@ -233,10 +233,10 @@ async fn describe(common: &GlobalOptions, admin: &Admin, wanted: &PartitionArg) 
                 ">NODE",
                 "ROLE",
                 ">TERM",
-                ">LAST",
-                ">COMMITTED",
-                ">DURABLE",
-                ">LOG START",
+                ">LAST INDEX",
+                ">COMMIT INDEX",
+                ">FSYNCED INDEX",
+                ">START OFFSET",
                 ">HIGH WATERMARK",
                 "FAILURE",
             ];
@@ -316,9 +316,9 @@ async fn transfer(common: &GlobalOptions, admin: &Admin, args: &TransferArgs) ->
                     let preferred = preferred.filter(|preferred| Some(*preferred) != now);
                     let hint = preferred.map_or_else(String::new, |preferred| {
                         format!(
-                            ". The preferred leader is broker {preferred}, which may take over again. To prevent \
-                             that, run `raftline partition move {topic}/{partition} --replicas NODE,...` with \
-                             the new leader first"
+                            ". The preferred leader is broker {preferred}, which may take over again. To \
+                             prevent that, run `raftline partition move {topic}/{partition} --replicas \
+                             NODE,...` and put broker {to} at the start of the list"
                         )
                     });
                     print(&format!("{topic}/{partition} is led by broker {to} now{hint}\n"))?;

@@ -148,7 +148,10 @@ impl Processes {
     pub fn check_running(&mut self) -> anyhow::Result<()> {
         for (index, child) in self.children.iter_mut().enumerate() {
             let Some(child) = child else { continue };
-            if let Some(status) = child.try_wait().context("cannot check the status of a broker process")? {
+            if let Some(status) = child.try_wait().context(
+                "cannot tell whether the broker processes are still running. Run the command again from a \
+                 plain shell. The system reported",
+            )? {
                 let log = log_path(&self.path, index + 1);
                 bail!(
                     "broker {} exited unexpectedly ({status}); its log ends with:\n{}",
@@ -198,10 +201,13 @@ impl Processes {
     }
 
     fn spawn(&self, node: u32) -> anyhow::Result<Child> {
-        let executable = std::env::current_exe().context("cannot find this executable")?;
+        let executable = std::env::current_exe().context(
+            "cannot start the brokers, because the path of the `raftline` program is unknown. Check that \
+             /proc is mounted. The system reported",
+        )?;
         let log = log_path(&self.path, node as usize);
-        let log =
-            File::options().create(true).append(true).open(&log).context("cannot write a broker's log")?;
+        let unwritable = || format!("cannot write broker {node}'s log output to {}", log.display());
+        let log = File::options().create(true).append(true).open(&log).with_context(unwritable)?;
         let mut command = Command::new(executable);
         command.args(["broker", "--exit-with-stdin"]);
         command.args(["--node-id", &node.to_string(), "--cluster", &self.cluster]);
@@ -211,13 +217,13 @@ impl Processes {
         for (index, address) in self.addresses.iter().enumerate() {
             command.args(["--peer", &format!("{}={address}", index + 1)]);
         }
-        command
-            .stdin(Stdio::piped())
-            .stdout(log.try_clone().context("cannot write a broker's log")?)
-            .stderr(log);
+        command.stdin(Stdio::piped()).stdout(log.try_clone().with_context(unwritable)?).stderr(log);
         // Use a separate process group, so that Ctrl-C reaches only this process, which then kills the brokers.
         command.process_group(0);
-        let child = command.spawn().context("cannot start a broker process")?;
+        let child = command.spawn().context(
+            "cannot start a broker process. Check the free memory and the process limit (ulimit -u). The \
+             system reported",
+        )?;
         RUNNING.lock().unwrap_or_else(PoisonError::into_inner).push(child.id());
         Ok(child)
     }

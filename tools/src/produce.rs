@@ -278,7 +278,8 @@ impl DeliveryTotals {
         let (records, failed) = (self.records, self.failed);
         Err(error).with_context(|| {
             format!(
-                "{records} records stored, {failed} not acknowledged; the first failure is at line {line}"
+                "{records} records stored, {failed} not acknowledged (some of those may be stored \
+                 too).\nThe first failure is at line {line}"
             )
         })
     }

@@ -4,12 +4,14 @@
 mod avro_json;
 mod avro_limits;
 pub mod codec;
+mod incompatibility;
 
 use crate::global_options::GlobalOptions;
 use crate::input;
 use crate::output::{OutputFormat, print, print_json, printable, table};
 use anyhow::bail;
 use clap::{Args, Subcommand, ValueEnum};
+use futures_util::TryFutureExt as _;
 use raftline_client::descriptions::{
     RegisteredSchema, SchemaReference, SchemaText, SubjectChange, SubjectSettings,
 };
@@ -213,7 +215,7 @@ impl SchemaArgs {
     fn read(&self) -> anyhow::Result<SchemaText> {
         let text = input::read_text(&self.file)?;
         if text.trim().is_empty() {
-            bail!("there is no schema in {}", input::name(&self.file));
+            bail!("there is no schema in {}, because it is empty", input::name(&self.file));
         }
         let language = match self.r#type.unwrap_or_else(|| SchemaType::of(&self.file)) {
             SchemaType::Avro => "AVRO",
@@ -232,7 +234,12 @@ pub async fn run(common: &GlobalOptions, command: SchemaCommand) -> anyhow::Resu
     let admin = common.client().await?.admin();
     let (document, text) = match command {
         SchemaCommand::Register { subject, schema, normalize } => {
-            let found = schema.send(|schema| admin.register_schema(&subject, schema, normalize)).await?;
+            let register = |schema| {
+                admin
+                    .register_schema(&subject, schema, normalize)
+                    .map_err(|error| incompatibility::reword(error, &subject))
+            };
+            let found = schema.send(register).await?;
             let (version, id) = (found.version, found.id);
             let text =
                 format!("The schema is registered as version {version} of {subject}, with schema id {id}\n");
@@ -257,7 +264,7 @@ pub async fn run(common: &GlobalOptions, command: SchemaCommand) -> anyhow::Resu
                 if common.output == OutputFormat::Json {
                     print_json(&document)?;
                 }
-                bail!("the schema is not compatible with {subject}: {}", misfits.join(", "));
+                bail!(incompatibility::describe(&subject, &misfits.join(", ")));
             }
             (document, format!("the schema is compatible with {subject}\n"))
         }

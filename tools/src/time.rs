@@ -19,9 +19,9 @@ pub fn parse(text: &str, now_ms: i64) -> Result<i64, String> {
     };
     parsed.ok_or_else(|| {
         format!(
-            "`{text}` is not a valid time: use @2026-11-22, @2026-11-22T08:30 (UTC, or with \
-                +02:00, or with [Europe/Berlin] where the system knows that zone), @-15m, '@2 hours ago', \
-                or seconds or milliseconds since 1970"
+            "`{text}` is not a valid time. Examples:\n  @2026-11-22 or @2026-11-22T08:30 (UTC)\n  \
+             @2026-11-22T08:30+02:00 or '@2026-11-22T08:30[Europe/Berlin]'\n  @-15m or '@2 hours ago'\n  \
+             @1795336200 (seconds or milliseconds since 1970)"
         )
     })
 }

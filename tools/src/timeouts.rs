@@ -109,7 +109,7 @@ pub async fn wait_until_unreachable(
                 continue;
             }
             Ok(Err(failure)) => failure,
-            Err(_) => "no answer".to_owned(),
+            Err(_) => "no answer from the brokers".to_owned(),
         };
         return anyhow!(
             "could not read any record within --timeout {} s (see `raftline cluster health`). Cause: {failure}",

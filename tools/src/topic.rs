@@ -233,7 +233,10 @@ async fn describe(
 ) -> anyhow::Result<()> {
     let reply = admin.describe_topic(name).await?;
     let Some(mut topic) = reply.topic else {
-        bail!("the broker returned no topic description: it may run a different version")
+        bail!(
+            "internal error: the broker's reply has no topic description. Check that this CLI and the \
+             brokers run the same Raftline version"
+        )
     };
     // Take the leaders from the overview, which asks the leaders themselves.
     let told = admin.overview(vec![name.to_owned()]).await?.topics;

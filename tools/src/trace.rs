@@ -67,7 +67,7 @@ pub async fn run(
         trace.leader_node,
         millis(answered),
         trace.trace_id,
-        table(&["STAGE", ">FROM ms", ">TOOK ms", ""], &rows),
+        table(&["STAGE", ">START ms", ">TOOK ms", ""], &rows),
     );
     let stages = trace.stages.iter().map(
         |it| json!({ "name": it.name, "node": it.node, "from_us": it.from_us, "up_to_us": it.up_to_us }),
@@ -88,7 +88,8 @@ async fn confirm(common: &GlobalOptions, topic: &str) -> anyhow::Result<()> {
         return Ok(());
     }
     let warning = format!(
-        "this writes a real record to {topic}, and its consumers will read it. Prefer a scratch topic"
+        "this command is about to write a real record to {topic}, and its consumers will read it. Prefer a \
+         scratch topic"
     );
     let is_interactive =
         io::stdin().is_terminal() && io::stdout().is_terminal() && io::stderr().is_terminal();
@@ -112,11 +113,24 @@ fn row(stage: &TraceStage, whole: u64) -> Vec<String> {
         if stage.up_to_us.is_some() { '█' } else { '░' },
     );
     vec![
-        stage.node.map_or_else(|| stage.name.clone(), |node| format!("{} ({node})", stage.name)),
+        stage
+            .node
+            .map_or_else(|| label(stage).to_owned(), |node| format!("{} (broker {node})", label(stage))),
         millis(Some(stage.from_us)),
         millis(stage.up_to_us.map(|end| end.saturating_sub(stage.from_us))),
         (0..BAR_WIDTH).map(|at| if drawn.contains(&at) { stroke } else { '·' }).collect(),
     ]
+}
+
+/// Returns the stage's name in the text output. JSON keeps the broker's names.
+fn label(stage: &TraceStage) -> &str {
+    match stage.name.as_str() {
+        "door" => "request checks",
+        "turn" => "assign offset",
+        "sync here" => "leader fsync",
+        "sync there" => "follower fsync",
+        other => other,
+    }
 }
 
 fn millis(micros: Option<u64>) -> String {

@@ -28,7 +28,9 @@ fn add_drain_and_replication_changes_move_replicas() {
     let added = second.json(&["cluster", "add", "2"], b"");
     assert_eq!((added["moved"].as_array().map(Vec::len), &added["done"]), (Some(3), &json!(true)));
     assert_eq!(held(&second), [3, 3, 0]);
-    assert!(second.text(&["cluster", "add", "2"], b"").contains("already, so nothing was moved"));
+    assert!(
+        second.text(&["cluster", "add", "2"], b"").contains("Nothing to move: broker 2 has its fair share")
+    );
     second.ok(&["topic", "alter", "t", "--replication", "2"], b"");
     assert_eq!(held(&first), [6, 6, 0]);
     let stuck = first.refused(&["cluster", "drain", "1"], b"");
@@ -40,7 +42,7 @@ fn add_drain_and_replication_changes_move_replicas() {
     let third = Broker::join(&second, 3);
     assert!(third.text(&["cluster", "drain", "2"], b"").contains("broker 2 has no partition replicas"));
     assert_eq!(held(&third), [6, 0, 6]);
-    assert!(third.text(&["cluster", "cancel", "2"], b"").contains("No replicas are moving"));
+    assert!(third.text(&["cluster", "cancel", "2"], b"").contains("no replicas are moving"));
     let mut read: Vec<u32> = third
         .text(&["consume", "t", "--until-end"], b"")
         .lines()

@@ -20,6 +20,7 @@ fn subjects_are_registered_checked_and_deleted() {
     assert_eq!(text, "The schema is registered as version 2 of orders-value, with schema id 2\n");
     let said = broker.refused(&["schema", "check", "orders-value"], WITHOUT_DEFAULT);
     assert!(said.contains("is not compatible with orders-value") && said.contains("/fields/1"), "{said}");
+    assert!(!said.contains("errorType"), "{said}");
     assert_eq!(
         broker.text(&["schema", "check", "orders-value"], ORDER),
         "the schema is compatible with orders-value\n"

@@ -337,7 +337,7 @@ fn permissions_survive_join_recovery_and_restore_which_are_audited() {
     assert!(
         cluster
             .run(&format!("cluster restore {} --to @/new", directory.display()))
-            .contains("the original TLS")
+            .contains("the old cluster's TLS")
     );
     std::fs::remove_dir_all(&directory).unwrap();
     std::fs::rename(cluster.folder.join("new/node-1"), directory).unwrap();

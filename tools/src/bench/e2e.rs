@@ -52,7 +52,7 @@ pub async fn run(common: &GlobalOptions, args: LoadArgs) -> anyhow::Result<()> {
     let arrived = Arc::new(AtomicU64::new(0));
     let bar = tokio::spawn(show_progress(time, arrived.clone()));
     let (total, expected) = watch::channel(None);
-    let reader = tokio::spawn(read(consumer, run, schedule, arrived, expected, log.clone()));
+    let reader = tokio::spawn(read(consumer, run, schedule, arrived.clone(), expected, log.clone()));
     let costs = tokio::spawn(costs::measure(client.clone(), schedule));
     let mut tasks = Vec::new();
     for _ in 0..args.producers {
@@ -77,7 +77,9 @@ pub async fn run(common: &GlobalOptions, args: LoadArgs) -> anyhow::Result<()> {
     let read = tokio::time::timeout(common.timeout(), reader).await;
     let (latencies, bytes) = read.map_err(|_| {
         anyhow::anyhow!(
-            "some acknowledged records did not reach the consumer within --timeout {} s",
+            "the consumer had read only {} of {acknowledged} acknowledged records when --timeout {} s \
+             expired. It is probably lagging: lower --rate or raise --timeout",
+            arrived.load(Ordering::Relaxed),
             common.timeout
         )
     })???;
@@ -132,7 +134,7 @@ async fn read(
         let record = tokio::select! {
             record = consumer.next() => record?,
             changed = expected.changed(), if all.is_none() => {
-                changed.context("the producers stopped unexpectedly")?;
+                changed.context("internal error: the benchmark's producers stopped without a result")?;
                 continue;
             }
         };

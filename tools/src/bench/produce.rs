@@ -50,9 +50,12 @@ pub async fn run(common: &GlobalOptions, args: &LoadArgs) -> anyhow::Result<()> 
     bar.abort();
     if settled.records == 0 {
         match settled.failure {
-            Some(failure) => bail!("no record was acknowledged in the measured time: {failure}"),
+            Some(failure) => {
+                bail!("no record was acknowledged during the benchmark.\nFirst error: {failure}")
+            }
             None => bail!(
-                "no record was acknowledged in the measured time: give a longer --duration or a higher --rate"
+                "no record was acknowledged during the benchmark: give a longer --duration or a higher \
+                 --rate"
             ),
         }
     }

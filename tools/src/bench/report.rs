@@ -138,7 +138,10 @@ pub fn print_result(
             .with_context(|| format!("cannot write {} (the --html file)", file.display()))?;
     }
     match &measured.failure {
-        Some(failure) => bail!("{} records failed; the first error was: {failure}", count(measured.failed)),
+        Some(failure) => bail!(
+            "{} records failed, so the benchmark result is not valid.\nFirst error: {failure}",
+            count(measured.failed)
+        ),
         None => Ok(()),
     }
 }
@@ -240,7 +243,10 @@ mod tests {
         assert!(print_result(&common, "produce", json!({}), &measured).is_ok());
         (measured.failed, measured.failure) = (1, Some("no answer".into()));
         let error = print_result(&common, "produce", json!({}), &measured).expect_err("one failed");
-        assert_eq!(error.to_string(), "1 records failed; the first error was: no answer");
+        assert_eq!(
+            error.to_string(),
+            "1 records failed, so the benchmark result is not valid.\nFirst error: no answer"
+        );
     }
 
     #[test]

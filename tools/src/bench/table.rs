@@ -60,7 +60,7 @@ pub(super) async fn run(common: &GlobalOptions, args: TableBenchArgs) -> anyhow:
     for first in (0..args.keys).step_by(at_once) {
         let writes: Vec<_> =
             (first..args.keys).take(at_once).map(|number| (key(number), Some(&value))).collect();
-        table.send(&writes).await.context("the benchmark stopped while loading its initial keys")?;
+        table.send(&writes).await.context("cannot write the benchmark's initial keys")?;
     }
     let start = clock::monotonic();
     let schedule = Schedule {
@@ -137,6 +137,12 @@ impl AnyTable {
                 });
                 for reply in table.execute(&commands.collect::<Vec<Vec<&[u8]>>>()).await? {
                     if let RedisReply::Error(text) = reply {
+                        anyhow::ensure!(
+                            !text.starts_with("WRONGTYPE"),
+                            "the benchmark needs string keys, but a `bench:*` key in table `{}` has \
+                             another Redis type (WRONGTYPE). Use an empty table",
+                            table.name()
+                        );
                         bail!("a Redis command on table `{}` failed: {text}", table.name());
                     }
                 }

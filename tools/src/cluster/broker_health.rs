@@ -72,8 +72,9 @@ impl BrokerChecks {
             },
             None => {
                 let older = format!(
-                    "the broker runs version {}, which does not report whether it is safe to stop: see `raftline \
-                     cluster health`",
+                    "this is a precaution, because the broker's version ({}) is too old to check that. \
+                     Before you stop it, make sure that `raftline cluster health` without --broker prints \
+                     `healthy`",
                     status.version
                 );
                 Self { not_safe_to_stop: vec![older], problems, ..Self::default() }

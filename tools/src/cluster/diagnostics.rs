@@ -116,7 +116,8 @@ pub(super) async fn log_level(common: &GlobalOptions, args: LogLevelArgs) -> any
     )?;
     ensure!(
         !is_change || failed.is_empty(),
-        "not every broker confirmed the change: try again with --broker {}",
+        "{} did not confirm the new log level; the warnings above say why. Try again with --broker {}",
+        output::brokers(&failed),
         output::nodes(&failed)
     );
     Ok(())

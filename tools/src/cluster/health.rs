@@ -133,11 +133,16 @@ fn pending_voters(sight: &ClusterSnapshot) -> Option<String> {
 fn few_voters(sight: &ClusterSnapshot) -> Option<String> {
     let (wanted, brokers) = (sight.voters_wanted(), sight.metadata.brokers.len());
     (matches!(wanted.len(), 1 | 2) && brokers >= 3).then(|| {
+        let uncordoned = sight.metadata.brokers.iter().filter(|broker| !broker.cordoned).count();
+        let remedy = if uncordoned < 3 {
+            "A cordoned broker cannot become a voter, so run `raftline cluster uncordon NODE`"
+        } else {
+            "To have three voters, run `raftline cluster voters 3`"
+        };
         format!(
-            "the cluster has {brokers} brokers, but only broker {} can vote on metadata changes. If a voter goes \
-             down, topics and settings cannot be changed. Uncordon brokers (`raftline cluster uncordon NODE`) or \
-             raise the voter count (`raftline cluster voters 3`)",
-            output::nodes(&wanted)
+            "the cluster has {brokers} brokers, but only {} can vote on metadata changes. If one voter \
+             goes down, topics and settings cannot be changed. {remedy}",
+            output::brokers(&wanted)
         )
     })
 }
@@ -180,18 +185,20 @@ fn of_node(status: &NodeStatus) -> Vec<String> {
     if !condition.stuck_shards.is_empty() {
         let what = match condition.stuck_shards.as_slice() {
             [shard] => format!(
-                "shard {shard} is stalled: this thread serves some of the broker's partitions, and they make no \
-                 progress. Either the thread or the disk hangs"
+                "shard {shard} is stalled: the partitions that this broker thread serves make no progress"
             ),
             shards => {
                 format!(
-                    "shards {} are stalled: these threads serve partitions of the broker, and those partitions \
-                     make no progress. Either the threads or the disk hang",
+                    "shards {} are stalled: the partitions that these broker threads serve make no \
+                     progress",
                     output::nodes(shards)
                 )
             }
         };
-        problems.push(format!("broker {node}: {what}"));
+        problems.push(format!(
+            "broker {node}: {what}. Check whether the broker's disk responds. If it does, restart the \
+             broker"
+        ));
     }
     if condition.clock_off {
         problems.push(format!(
@@ -228,13 +235,16 @@ fn of_node(status: &NodeStatus) -> Vec<String> {
                 (group, "") => format!("Raft group {group}"),
                 (_, topic) => format!("{topic}/{}", alarm.partition),
             };
-            format!(", most recently in {place}: {}", alarm.text)
+            format!(". Detail for the report, from the latest alarm in {place}: {}", alarm.text)
         });
         let raised = match status.alarm_count {
             1 => "an alarm (a failed internal consistency check)".to_owned(),
             count => format!("{count} alarms (failed internal consistency checks)"),
         };
-        problems.push(format!("broker {node} has raised {raised} since it started{last}"));
+        problems.push(format!(
+            "broker {node} has raised {raised} since it started. This indicates a bug or corrupt data. \
+             Please report it with `raftline debug bundle`{last}"
+        ));
     }
     problems
 }
@@ -274,7 +284,17 @@ fn closed(status: &NodeStatus) -> Vec<String> {
         }
         ("", _) => None,
         (failure, _) => {
-            Some(format!("broker {node} took its replica of {} offline: {failure}", group_name(replica)))
+            // The broker's own messages include a next step, but the operating system's do not.
+            let is_os_error = failure.contains("(os error ") && failure.ends_with(')');
+            let next = if is_os_error {
+                ". Fix that storage problem. If the replica stays offline, restart the broker"
+            } else {
+                ""
+            };
+            Some(format!(
+                "broker {node} took its replica of {} offline: {failure}{next}",
+                group_name(replica)
+            ))
         }
     };
     status.replicas.iter().filter_map(told).collect()
@@ -304,18 +324,21 @@ fn partitions(sight: &ClusterSnapshot) -> impl Iterator<Item = (String, &Partiti
 
 /// Reports the leaderless partitions. Partitions with the same set of replicas share one line.
 fn leaderless(sight: &ClusterSnapshot) -> Vec<String> {
-    let mut among: BTreeMap<(Vec<u32>, bool), Vec<String>> = BTreeMap::new();
+    let mut among: BTreeMap<(Vec<u32>, Vec<u32>), Vec<String>> = BTreeMap::new();
     for (place, partition) in partitions(sight).filter(|(_, partition)| partition.leader_node.is_none()) {
         let mut replicas = partition.replicas.clone();
         replicas.sort_unstable();
-        among.entry((replicas, !partition.witnesses.is_empty())).or_default().push(place);
+        among.entry((replicas, partition.witnesses.clone())).or_default().push(place);
     }
-    let line = |((replicas, has_witness), places): ((Vec<u32>, bool), Vec<String>)| {
-        let witness = if has_witness {
-            ". That majority must include the last in-sync replica that stores records, because a witness replica \
-             only votes"
+    let line = |((replicas, witnesses), places): ((Vec<u32>, Vec<u32>), Vec<String>)| {
+        let witness = if witnesses.is_empty() {
+            String::new()
         } else {
-            ""
+            format!(
+                ". The broker with the newest records must be one of them, because the witness on {} \
+                 stores no records",
+                output::brokers(&witnesses)
+            )
         };
         let has = if places.len() == 1 { "has" } else { "have" };
         let (places, replicas) = (abbreviate(&places), output::nodes(&replicas));
@@ -363,8 +386,9 @@ fn last_copies(sight: &ClusterSnapshot) -> Option<String> {
         partitions(sight).filter(|(_, it)| is_at_risk(it)).map(|(place, _)| place).collect();
     (!places.is_empty()).then(|| {
         format!(
-            "only one broker stores the new records of {}, so one more failure loses data. The other in-sync \
-             replica is a witness, which votes but stores no records",
+            "only one broker stores the new records of {}, so one more failure loses data. The other \
+             in-sync replica is a witness, which stores no records. Bring back the replica that is listed \
+             above as offline, lost or not in sync",
             abbreviate(&places)
         )
     })
@@ -471,9 +495,16 @@ fn uneven_leaders(sight: &ClusterSnapshot) -> Option<String> {
     }
     let total: usize = led.values().sum();
     let (most, least) = (led.values().max()?, led.values().min()?);
-    let hint = "The cluster rebalances leaders once the brokers have been healthy for a while, but skips \
-        pinned partitions (those whose preferred leader an operator chose). To unpin one, run \
-        `raftline partition move TOPIC/PARTITION --replicas NODE,... --unpinned`";
+    let hint = match partitions(sight).filter(|(_, partition)| partition.pinned).count() {
+        0 => "No action is needed unless this lasts: the cluster rebalances leaders once the brokers have \
+            been healthy for 30 s by default (--preferred-leader-after-ms)"
+            .to_owned(),
+        pinned => format!(
+            "The cluster rebalances leaders automatically, except in partitions whose leader an operator \
+             has pinned ({pinned} in this cluster). To unpin one, run `raftline partition move \
+             TOPIC/PARTITION --replicas NODE,... --unpinned`"
+        ),
+    };
     if led.len() > 1 && total >= led.len() && *most == total {
         let node = led.iter().find(|(_, count)| *count == most).map_or(0, |(node, _)| *node);
         return Some(format!(

@@ -41,7 +41,7 @@ pub async fn set_priority(common: &GlobalOptions, node: u32, priority: u32) -> a
     let follows = if priority == 0 {
         "it gives up the leadership of every partition that has another available replica"
     } else {
-        "leaders will be rebalanced shortly"
+        "each partition will be led by its replica with the highest priority (the default is 100)"
     };
     print_outcome(
         common,
@@ -103,8 +103,8 @@ pub async fn replace(
     let rest = match alone.len() {
         0 => String::new(),
         count => format!(
-            ". Partitions whose only copy was lost with that broker: {count}. To recreate them without records, \
-             run `raftline partition recover --all`"
+            ". The only copy of {count} partition(s) was lost with the broker's old data. To recreate \
+             those partitions without records, run `raftline partition recover --all`"
         ),
     };
     if no_wait {
@@ -143,7 +143,12 @@ pub async fn replace(
     print_outcome(
         common,
         &json!({ "node": node, "done": true }),
-        &format!("broker {node} has all its replicas again{rest}"),
+        &match alone.is_empty() {
+            true => format!("broker {node} has all its replicas again"),
+            false => {
+                format!("broker {node} has rebuilt every replica that had a copy on another broker{rest}")
+            }
+        },
     )
 }
 

@@ -128,16 +128,16 @@ fn checked_drain_plan(metadata: &ClusterMetadata, node: u32) -> anyhow::Result<V
     let stuck = without_majority(metadata, node);
     ensure!(
         stuck.is_empty(),
-        "nothing was moved: {} cannot be moved while so few replicas are reachable. A move needs a majority of \
-         the replicas, including one that has all records. Start the missing brokers. If broker {node}'s disk is \
-         lost, see `raftline cluster replace {node}` and `raftline partition recover`",
+        "nothing was moved, because too few replicas of {} are reachable. Start the brokers that are down, \
+         then retry. If broker {node}'s disk is lost, see `raftline cluster replace {node}` and `raftline \
+         partition recover`",
         abbreviate(&stuck)
     );
     Layout::of(metadata).plan_drain(node).map_err(|stuck| {
         anyhow::anyhow!(
-            "nothing was moved: no other reachable, uncordoned broker can take the replicas \
-                of {}. Add a broker (raftlined --join), or lower the replication factor (raftline topic \
-                alter TOPIC --replication N)",
+            "broker {node} cannot be drained, because no other reachable, uncordoned broker can take its \
+             replicas of {}. Nothing was moved. Add a broker (raftlined --join), or lower the replication \
+             factor (raftline topic alter TOPIC --replication N)",
             abbreviate(&stuck)
         )
     })
@@ -224,7 +224,7 @@ async fn cancel(
         OutputFormat::Json => print_json(&json!({ "node": node, "taken_back": taken_back }))?,
         OutputFormat::Text if taken_back.is_empty() && !refused.is_empty() => {}
         OutputFormat::Text if taken_back.is_empty() => {
-            print(&format!("No replicas are moving to or from broker {node}\n"))?;
+            print(&format!("Nothing to cancel: no replicas are moving to or from broker {node}\n"))?;
         }
         OutputFormat::Text => print(&format!("Cancelled moves: {}\n", taken_back.join(", ")))?,
     }
@@ -313,7 +313,7 @@ fn print_moves(
             about["done"] = Value::from(!no_wait || moved.is_empty());
             print_json(&about)?;
         }
-        OutputFormat::Text if moved.is_empty() => print(&format!("{said} already, so nothing was moved\n"))?,
+        OutputFormat::Text if moved.is_empty() => print(&format!("Nothing to move: {said}\n"))?,
         OutputFormat::Text if no_wait => print(&format!(
             "Moving {} partitions: follow the progress with `raftline partition list`\n",
             moved.len()

@@ -52,9 +52,8 @@ impl<'s> Survivors<'s> {
     fn choose(&self, to: Option<u32>, what: &str) -> anyhow::Result<(u32, &'s ReplicaStatus)> {
         let (most, best) = *self.0.last().with_context(|| {
             format!(
-                "no usable copy of {what} is reachable. If a broker with a copy is down, start that broker. If \
-                 all copies are damaged, `raftline cluster restore` can salvage the intact data into a new \
-                 cluster"
+                "no usable copy of {what} is reachable. Start a broker that has a copy. If all copies are \
+                 damaged, salvage them with `raftline cluster restore`"
             )
         })?;
         let node = to.unwrap_or(most);
@@ -148,25 +147,26 @@ impl<'s> Loss<'s> {
         let closed = match self.closed.as_slice() {
             [] => String::new(),
             nodes => format!(
-                ". THE OFFLINE COPY ON BROKER {} MAY HOLD MORE RECORDS. `raftline cluster health` says why that \
-                 replica was taken offline",
-                output::nodes(nodes)
+                ". THE OFFLINE COPY ON {} MAY HOLD MORE RECORDS, and a recovery deletes it. See `raftline \
+                 cluster health` for why it is offline",
+                output::brokers(nodes).to_uppercase()
             ),
         };
         match &self.survivor {
             Ok((node, ReplicaStatus { start_offset, end_offset, .. })) => format!(
-                "{place}: broker {node} has the offsets from {start_offset} up to {end_offset}, and its copy is \
-                 kept. Acknowledged records from offset {} on may be lost{closed}\n",
+                "{place}: the copy on broker {node} is kept (offsets {start_offset} up to {end_offset}). \
+                 It is known to be complete only below offset {0}. Acknowledged records from offset {0} on \
+                 may be lost{closed}\n",
                 self.unsure_from().unwrap_or_default()
             ),
             Err(why) => match self.recreate_on {
                 Some(node) => format!(
-                    "{place}: ALL its records are lost, including any that its old replicas (on broker {}) still \
+                    "{place}: ALL its records are lost, including any that its old replicas (on {}) still \
                      hold. The partition restarts empty on broker {node}{closed}\n",
-                    output::nodes(&self.partition.replicas)
+                    output::brokers(&self.partition.replicas)
                 ),
                 None if self.has_copy => format!("{place}: {why}{closed}\n"),
-                None => format!("{place}: ALL its records may be lost, because {why}{closed}\n"),
+                None => format!("{place} cannot be recovered with its records, because {why}{closed}\n"),
             },
         }
     }
@@ -242,17 +242,18 @@ pub async fn partitions(
     let without_copy = match (lacks_a_copy, may_be_empty) {
         (false, _) => "",
         (true, false) => {
-            "If no broker with a copy of the partition can be brought back, add --empty to recreate the partition \
-             without records"
+            "As a last resort, add --empty to recreate each partition that has no copy. ALL its records \
+             are then lost"
         }
         (true, true) => {
-            "No reachable broker can recreate the partition. That needs a broker that has none of the partition's \
-             files and was never its witness (a voting-only replica). Choose such a broker with --to, add a new \
-             broker, or delete the topic"
+            "No reachable broker can recreate the partition: --empty needs a broker that has no replica of \
+             it, not even a witness. Add a new broker, choose another with --to, or delete the topic"
         }
     };
     ensure!(!orders.is_empty(), "{}", format!("{plan}{without_copy}").trim_end());
-    let plan = plan + "The other replicas are deleted and rebuilt when their brokers return.\n";
+    let plan = plan
+        + "All other replicas of a recovered partition are discarded, and later rebuilt from the recovered \
+            one.\n";
     let document =
         json!({ "partitions": losses.iter().map(Loss::json).collect::<Vec<_>>(), "done": !args.dry_run });
     if args.dry_run {
@@ -270,14 +271,19 @@ pub async fn partitions(
         tokio::time::sleep(POLL).await;
     }
     let done = format!(
-        "partitions recovered: {} of {}. Each recovered partition has only one replica until other brokers are back\n",
+        "partitions recovered: {} of {}. Each has only one replica for now. To rebuild the others, start \
+         each lost broker with an empty data directory and --join\n",
         orders.len(),
         losses.len()
     );
     print_outcome(common, &document, &done)?;
+    let left = losses.iter().filter(|loss| loss.plan().is_none());
+    let left: Vec<String> = left.map(|loss| format!("{}/{}", loss.topic, loss.partition.partition)).collect();
     ensure!(
-        orders.len() == losses.len(),
-        "the other partitions remain leaderless unless their brokers return. {without_copy}"
+        left.is_empty(),
+        "these partitions were not recovered, and still have no leader: {}. Start a broker that has a copy \
+         of them. {without_copy}",
+        left.join(", ")
     );
     Ok(())
 }
@@ -304,8 +310,9 @@ async fn submit_recoveries(
             // Look several times: a replica abandoned by an unfinished recovery leads briefly after each election.
             ensure!(
                 looks < RECHECKS_MAX,
-                "the replicas of {topic}/{partition} have changed since you confirmed, so the recovery stopped. \
-                 So far, {so_far}. Run the command again"
+                "the recovery stopped, because the plan that you confirmed for {topic}/{partition} is out \
+                 of date: for example, a broker has returned or a leader was elected. So far, {so_far}. \
+                 Run the command again for a new plan"
             );
             tokio::time::sleep(POLL * looks).await;
             current =
@@ -348,18 +355,17 @@ pub async fn metadata(common: &GlobalOptions, args: RecoverArgs) -> anyhow::Resu
     let unsure = match replica.last_index.saturating_sub(replica.commit_index) {
         0 => String::new(),
         count => format!(
-            "Broker {node} has {count} metadata changes that may never have been committed. The recovery \
-             keeps them. If those changes create or move partitions, `raftline partition recover --all` lists those \
-             partitions afterwards. If they add an unreachable broker, that broker's data directory \
-             is abandoned too.\n"
+            "The recovery also applies {count} metadata changes on broker {node} that may never have been \
+             committed. They may leave more partitions without a leader, or add brokers that are then \
+             treated as lost too.\n"
         ),
     };
     let plan = format!(
         "The metadata will be recovered from broker {node}. Topics, configs and schemas that this broker \
-         has not received are lost.\nUser and ACL changes may be lost too: a revoked password or permission \
-         may become valid again.\nThe data directories of broker {} are permanently abandoned, with all \
-         their replicas. Partitions without a leader: {}\n{}{unsure}",
-        output::nodes(&nodes),
+         has not received are lost.\nUser and ACL changes may be lost too: a revoked password or \
+         permission may become valid again.\nThe cluster will never again use the data on {}.\nPartitions \
+         without a leader, to recover afterwards: {}\n{}{unsure}",
+        output::brokers(&nodes),
         losses.len(),
         losses.iter().map(Loss::line).collect::<String>()
     );
@@ -387,8 +393,9 @@ async fn fresh_snapshot(common: &GlobalOptions) -> anyhow::Result<ClusterSnapsho
 pub(super) async fn confirm(plan: &str) -> anyhow::Result<()> {
     writeln!(
         io::stderr(),
-        "{plan}Do not start the lost brokers with their old data: they could accept records and then lose \
-         them.\nThis cannot be undone. To continue, type `{CONFIRMATION}`:"
+        "{plan}Restart a lost broker only with an empty data directory. With its old data, it could \
+         acknowledge writes that the cluster later discards.\nThis cannot be undone. To continue, type \
+         `{CONFIRMATION}`:"
     )?;
     let typed = tokio::task::spawn_blocking(|| io::stdin().lines().next()).await?.transpose()?;
     ensure!(

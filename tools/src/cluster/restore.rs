@@ -48,9 +48,8 @@ pub(super) fn run(common: &GlobalOptions, args: &RestoreArgs) -> anyhow::Result<
         Some(to) => {
             restore.write(&to)?;
             lines.push(
-                "The new cluster has a new id. If you move a data directory to another disk, its broker refuses \
-                 to start and prints a token; pass that token with --adopt-copy-token. Start the brokers as \
-                 follows:"
+                "The new cluster has a new id. Start the brokers as follows, with each HOST:PORT replaced \
+                 by that broker's gRPC address:"
                     .to_owned(),
             );
             let peers: Vec<String> =
@@ -63,10 +62,16 @@ pub(super) fn run(common: &GlobalOptions, args: &RestoreArgs) -> anyhow::Result<
                     directory.display()
                 )
             }));
+            lines.push(
+                "Only if you first move a data directory to another disk: its broker then refuses to \
+                 start, and prints a token to pass with --adopt-copy-token"
+                    .to_owned(),
+            );
             if restore.has_access_records() {
                 lines.push(
-                    "Add the original TLS, authentication and ACL flags. Users, ACLs and quotas \
-                    come from the backup, so anything revoked since then is valid again"
+                    "Add the old cluster's TLS, authentication and ACL flags to the `raftlined` commands \
+                     above. Users, ACLs and quotas come from the backup, so anything revoked since then is \
+                     valid again"
                         .to_owned(),
                 );
             }
@@ -88,8 +93,14 @@ fn line(RestoredPartition { name, record, source }: &RestoredPartition) -> Strin
             "{name}: EMPTY, because none of the given directories has a readable log for this partition"
         );
     };
-    let cut =
-        if *is_cut { "; TRUNCATED, because the copy is damaged or was taken during a write" } else { "" };
+    let cut = if *is_cut {
+        format!(
+            "; TRUNCATED: the backup is unreadable from offset {} on, so any later records are missing",
+            offsets.end
+        )
+    } else {
+        String::new()
+    };
     format!(
         "{name}: the offsets from {} up to {} are restored from the copy of broker {node}; replicas: {}{cut}{}",
         offsets.start,
@@ -101,7 +112,10 @@ fn line(RestoredPartition { name, record, source }: &RestoredPartition) -> Strin
 
 fn damaged(nodes: &[NodeId]) -> String {
     let remark = |node| {
-        format!("; THE COPY OF BROKER {node} IS DAMAGED, and may have held more data than was restored")
+        format!(
+            "; THE COPY OF BROKER {node} IS DAMAGED and was not used. If it had newer data, that data is \
+             missing; restore another backup of that broker if you have one"
+        )
     };
     nodes.iter().map(remark).collect()
 }

@@ -5,7 +5,7 @@ use super::ensure_formed;
 use super::membership::print_outcome;
 use super::reassign::{drain, fill};
 use crate::global_options::{GlobalOptions, is_access_error};
-use crate::output::{self, note};
+use crate::output::{self, brokers, note};
 use clap::Args;
 use raftline_client::descriptions::ClusterMetadata;
 use raftline_client::{Admin, Removal};
@@ -39,16 +39,18 @@ pub(super) async fn run(common: &GlobalOptions, args: &ScaleArgs) -> anyhow::Res
             }
         }
     }
-    let brokers = |nodes: &[u32]| match nodes {
-        [node] => format!("broker {node}"),
-        _ => format!("brokers {}", output::nodes(nodes)),
-    };
+
     let outcome = match (removed.is_empty(), filled.is_empty()) {
         (true, true) => "no broker had to be removed, and no replicas were moved".to_owned(),
         (true, false) => format!("moved replicas to {}", brokers(&filled)),
         (false, true) => format!("removed {}", brokers(&removed)),
         (false, false) => {
-            format!("removed {}, and moved replicas to {}", brokers(&removed), brokers(&filled))
+            format!(
+                "removed {}, then rebalanced replicas onto {}, which had too \
+                few",
+                brokers(&removed),
+                brokers(&filled)
+            )
         }
     };
     print_outcome(
@@ -102,8 +104,8 @@ async fn remove_above(admin: &Admin, count: u32) -> anyhow::Result<Vec<u32>> {
     let leaving: Vec<_> = metadata.brokers.iter().filter(|broker| broker.node > count).collect();
     anyhow::ensure!(
         leaving.len() < metadata.brokers.len(),
-        "nothing was removed: every broker has an id above {count}, and this command needs ids that start at 1. \
-         Use `raftline cluster remove NODE` instead"
+        "nothing was removed: this command keeps the brokers with ids 1 to {count}, but every broker has \
+         an id above {count}. Use `raftline cluster remove NODE` instead"
     );
     let drained = async {
         // Cordon all first, so that no replica moves to a broker that is about to leave.
@@ -120,7 +122,8 @@ async fn remove_above(admin: &Admin, count: u32) -> anyhow::Result<Vec<u32>> {
         for broker in leaving.iter().filter(|broker| !broker.cordoned) {
             if admin.set_cordoned(NodeId(broker.node), false).await.is_err() {
                 note(&format!(
-                    "broker {0} may still be cordoned: run `raftline cluster uncordon {0}`",
+                    "scaling failed, and broker {0} may have been left cordoned (closed to new replicas). \
+                     To undo that, run `raftline cluster uncordon {0}`",
                     broker.node
                 ));
             }

@@ -92,7 +92,12 @@ pub(super) fn show(sight: &ClusterSnapshot, output: OutputFormat) -> anyhow::Res
         }))?;
         return Ok(());
     }
-    let Some(levels) = levels else { anyhow::bail!("no broker reported its supported feature level") };
+    let Some(levels) = levels else {
+        anyhow::bail!(
+            "the feature level is unknown, because no broker answered the status request. Run `raftline \
+             cluster health` to see why"
+        )
+    };
     let hint = match (levels.next(), levels.known_by_all) {
         (Some(next), _) => format!(
             "all brokers support level {next}: run `raftline cluster upgrade finalize` once you no longer need to \

@@ -21,6 +21,17 @@ pub(super) enum Decoder {
 }
 
 impl Decoder {
+    /// Returns the number of bytes that the decoder needs, or `None` if it accepts any length.
+    pub(super) const fn width(self) -> Option<usize> {
+        match self {
+            Self::Hex | Self::Base64 => None,
+            Self::Short => Some(2),
+            Self::Integer | Self::Float => Some(4),
+            Self::Long | Self::Double => Some(8),
+            Self::Uuid => Some(16),
+        }
+    }
+
     /// Decodes the bytes as text. Returns `None` if their length is wrong for this decoder.
     pub(super) fn decode(self, bytes: &[u8]) -> Option<String> {
         Some(match self {

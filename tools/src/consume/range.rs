@@ -39,11 +39,12 @@ pub(super) async fn starts(
         return Err(ConsumeError::OffsetOutOfRange { topic, partition, asked, start, high_watermark }.into());
     }
     for (partition, (first, end)) in &outside {
-        let how = if asked > *end { "ends before" } else { "begins after" };
+        let (how, start) = if asked > *end { ("ends before", "end") } else { ("begins after", "beginning") };
         // Print the records even if stderr is closed.
         let _ = writeln!(
             io::stderr(),
-            "{partition} {how} offset {asked}: it has offsets {first} up to {end} (exclusive)"
+            "{partition} {how} offset {asked}: it has offsets {first} up to {end} (exclusive). Reading \
+             starts at its {start}"
         );
     }
     let nearest = |(partition, (first, end))| (partition, StartAt::Offset(asked.clamp(first, end)));

@@ -64,11 +64,20 @@ pub(super) async fn run(
     let printed = print_all(common, &admin, (group, &partitions), &mut consumer, args, stops).await;
     let closed = timeout(common.timeout(), consumer.close()).await;
     printed?;
-    let unconfirmed = "the last records were printed, but may be delivered again";
+    let unconfirmed = "the last records were printed, but may be delivered again, because the broker did \
+        not confirm this consumer's acknowledgements";
     closed
         .ok()
-        .with_context(|| format!("{unconfirmed}: no broker answered within --timeout"))?
-        .context(unconfirmed)
+        .with_context(|| format!("{unconfirmed} within --timeout. Check `raftline cluster health`"))?
+        .map_err(|error| anyhow::anyhow!("{unconfirmed}.\nCause: {}", cause(&error)))
+}
+
+/// Returns the reason why an acknowledgement failed, without the outcome.
+fn cause(error: &AcknowledgeError) -> String {
+    match error {
+        AcknowledgeError::LockLost { reason } | AcknowledgeError::OutcomeUnknown { reason } => reason.clone(),
+        other => other.to_string(),
+    }
 }
 
 async fn print_all(
@@ -91,7 +100,9 @@ async fn print_all(
                 match confirmed {
                     Err(error @ AcknowledgeError::Refused(_)) => return Err(error.into()),
                     Err(error) if !std::mem::replace(&mut has_warned, true) => {
-                        note(&format!("warning: some records may be delivered again, because {error}"));
+                        note(&format!(
+        "warning: some printed records may be delivered again, because the broker did not confirm this \
+         consumer's acknowledgements. No action is needed if duplicates are harmless.\nCause: {}", cause(&error)));
                     }
                     Ok(()) | Err(_) => {}
                 }

@@ -158,7 +158,11 @@ impl Report {
         };
         text += &format!("  every partition has {} replicas, and {same}\n", self.replication);
         if self.failed > 0 {
-            text += &format!("  {} lines failed without an acknowledgement\n", count(self.failed));
+            text += &format!(
+                "  {} lines were never acknowledged and may not be stored. The demo requires every write \
+                 to succeed\n",
+                count(self.failed)
+            );
         }
         for example in &findings.examples {
             text += &format!("  - {example}\n");
@@ -166,7 +170,8 @@ impl Report {
         text += if self.verdict == "held" {
             "\nVerdict: everything that was acknowledged is there, once, in order, byte for byte.\n"
         } else {
-            "\nVerdict: BROKEN.\n"
+            "\nVerdict: BROKEN. The demo found the failures listed above. Please report them as a bug, \
+             with the brokers' logs.\n"
         };
         if let Some(folder) = &self.folder {
             text += &format!("The data and logs of all brokers are kept in {folder}\n");

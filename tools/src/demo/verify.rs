@@ -94,7 +94,8 @@ pub fn compare(history: &PartitionHistory, found: &[ReadBack], lines: &[Bytes], 
             findings.altered += 1;
             findings.example(|| {
                 format!(
-                    "a record's offset was altered: offset {offset} was read where offset {position} was expected"
+                    "the offsets are not consecutive: offset {offset} was read where offset {position} was \
+                     expected"
                 )
             });
         }
@@ -137,8 +138,14 @@ pub fn compare(history: &PartitionHistory, found: &[ReadBack], lines: &[Bytes], 
                 findings.unexpected += 1;
                 findings.example(|| {
                     format!(
-                        "line {line} is unexpected: it was read back at offset {offset}, although the producer \
-                         had reported it as not stored. The producer's error was: \"{why}\""
+                        "line {line} is unexpected: it was read back at offset {offset}, although the \
+                         producer had reported it as not stored (\"{}\")",
+                        why.split(
+                            ". \
+                         "
+                        )
+                        .next()
+                        .unwrap_or_default()
                     )
                 });
             }

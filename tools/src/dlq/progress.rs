@@ -64,8 +64,14 @@ impl RedriveProgress {
                 continue;
             };
             let next = std::str::from_utf8(&value).ok().and_then(|text| text.parse().ok());
-            let malformed =
-                || format!("{}: the value at offset {} is not a number", unreadable(), record.offset);
+            let malformed = || {
+                format!(
+                    "{}. Its record at offset {} was not written by `dlq redrive`. Stop other producers \
+                     from writing to that topic, and please report a bug if there are none",
+                    unreadable(),
+                    record.offset
+                )
+            };
             progress.0.insert(key, Offset(next.with_context(malformed)?));
         }
         Ok(progress)

@@ -46,8 +46,9 @@ impl RangeReader {
             self.unread.start = self.consumer.position(topic, *partition).unwrap_or(self.unread.start);
             ensure!(
                 self.unread.is_empty() || began.elapsed() < self.patience,
-                "offset {} of {} could not be read within --timeout: check `raftline cluster health`, and `raftline \
-                 transaction list --state Ongoing`",
+                "offset {} of {} could not be read within --timeout. Check with `raftline cluster health` \
+                 that the partition has a leader. If it has, an open transaction may block the read: see \
+                 `raftline transaction list --state Ongoing`",
                 self.unread.start,
                 self.partition
             );

@@ -43,7 +43,8 @@ pub(super) async fn explain(
             let found = unhealthy(&take_snapshot(admin, Instant::now() + common.timeout()).await?);
             anyhow::ensure!(found.cause != "none", error);
             let sentence = format!(
-                "Group {name} can neither commit nor rebalance, because its coordinator does not answer. {}",
+                "Group {name} can neither commit nor rebalance, because its coordinator does not answer. \
+                 The likely cause is this cluster problem: {}",
                 found.sentence
             );
             return Ok(Explanation { cause: "no-coordinator", sentence, ..found });
@@ -106,11 +107,16 @@ pub(super) async fn explain(
         {
             (cause, why) = ("open-transaction", format!("{held}. {remedy}"));
         } else if is_waiting && cause == "no-members" {
-            why = format!("the group has no members, and {held}. Start its consumers. {remedy}");
+            why = format!("the group has no members, so start its consumers. In addition, {held}. {remedy}");
         }
         evidence.push(held);
     }
-    Ok(Explanation { cause, sentence: format!("Group {name} is {total} behind: {why}"), evidence })
+    let state = if cause == "out-of-range" {
+        "has an invalid offset".to_owned()
+    } else {
+        format!("is {total} behind")
+    };
+    Ok(Explanation { cause, sentence: format!("Group {name} {state}: {why}"), evidence })
 }
 
 /// Marks the partitions that lag only by transaction markers as not behind. Returns whether there are any.
@@ -175,8 +181,9 @@ fn cause(
         return (
             "out-of-range",
             format!(
-                "the group has committed offset {committed} of {partition}, but that partition ends at offset \
-                 {end}, so the consumers will fail on it or skip records. See `raftline group reset`"
+                "the group has committed offset {committed} of {partition}, but that partition ends at \
+                 offset {end}, so the consumers will fail on it or skip records. Set a valid offset with \
+                 `raftline group reset`"
             ),
         );
     }

@@ -32,7 +32,10 @@ pub(super) async fn explain(
     window: Duration,
 ) -> anyhow::Result<Explanation> {
     let cluster = admin.overview(vec![topic.to_owned()]).await?;
-    let info = cluster.topics.first().context("the broker returned no topic metadata")?;
+    let info = cluster.topics.first().context(
+        "internal error: the broker's reply has neither metadata nor an error for the topic. Check that \
+         this CLI and the brokers run the same Raftline version",
+    )?;
     if let Some(refusal) = &info.error {
         return Err(refusal.clone().into());
     }
@@ -60,8 +63,9 @@ pub(super) async fn explain(
         ]
         .map(|(name, label)| milliseconds(it.mean(name, label)));
         format!(
-            "broker {node}, averages: time until a batch is committed {commit}, time until it is first fetched \
-             {fetched}, fsync {sync}, processing time {turn}, round trip to other brokers {trip}"
+            "broker {node} averages: produce to commit {commit}; produce to first consumer fetch \
+             {fetched}; fsync {sync}; one pass over queued requests {turn}; round trip to other brokers \
+             {trip}"
         )
     });
     let slowest = seen
@@ -72,10 +76,10 @@ pub(super) async fn explain(
         None => (
             "no-traffic",
             format!(
-                "The latency of {topic} is unknown, because the metrics show no acknowledged batch in {} s. \
-                 Either the topic is idle, or it has no per-topic metrics (see the broker option \
-                 --metrics-series-max). To time one record, run `raftline trace produce SCRATCH_TOPIC`. That \
-                 command writes a real record, so use a scratch topic",
+                "The latency of {topic} is unknown, because no write to it was measured in {} s. Run the \
+                 command again while producers are writing. If they were writing, raise the broker option \
+                 --metrics-series-max, which limits how many topics are measured. To time one test record, \
+                 run `raftline trace produce SCRATCH_TOPIC`",
                 window.as_secs()
             ),
         ),
@@ -136,8 +140,8 @@ fn cause(
         (
             "quota",
             format!(
-                "quotas throttle that broker's clients. Each second, the broker delays its clients (of all \
-                 topics) by {throttled:.1} s in total. See `raftline quota list`"
+                "quotas throttle that broker's clients, which delays their requests. The delays of all its \
+                 clients, on any topic, add up to {throttled:.1} s per second. See `raftline quota list`"
             ),
         )
     } else if busy > BUSY_SHARE_MIN {

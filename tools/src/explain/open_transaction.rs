@@ -26,7 +26,8 @@ pub(super) async fn find(admin: &Admin, of: &TopicPartition, end: Offset) -> Opt
         reader.offset(&of.topic, of.partition, StartAt::End).await.ok().filter(|it| *it < end)?;
     let producers = admin.describe_producers(&of.topic, of.partition).await.unwrap_or_default();
     let oldest = producers.into_iter().filter_map(|it| it.open_transaction).min_by_key(|it| it.first_offset);
-    let unknown = "See `raftline transaction list --state Ongoing` and `raftline transaction find-hanging`";
+    let unknown = "Find that transaction with `raftline transaction list --state Ongoing` or `raftline \
+        transaction find-hanging`";
     let Some(open) = oldest else {
         return Some(Blocker { last_stable_offset, name: "an open transaction".to_owned(), remedy: unknown });
     };

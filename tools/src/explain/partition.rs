@@ -15,9 +15,14 @@ pub(super) fn explain(sight: &ClusterSnapshot, topic: &str, info: &PartitionInfo
     let hindered: Vec<String> = info.replicas.iter().filter_map(|node| seen.problem(*node)).collect();
     let (cause, what) = match info.leader_node {
         None => ("no-leader", seen.without_leader()),
-        Some(leader) if seen.status(leader).is_some_and(is_full) => {
-            ("disk-full", format!("is readable but rejects writes: {}", hindered.join("; ")))
-        }
+        Some(leader) if seen.status(leader).is_some_and(is_full) => (
+            "disk-full",
+            format!(
+                "is readable but rejects writes: {}. Free disk space on broker {leader}, which is the \
+                 partition's leader",
+                hindered.join("; ")
+            ),
+        ),
         Some(leader) if !info.adding.is_empty() || !info.removing.is_empty() => {
             let rest: String = hindered.iter().map(|line| format!("; {line}")).collect();
             (
@@ -124,13 +129,19 @@ impl PartitionView<'_> {
         let committed = self.replicas().map(|it| it.commit_index).max().unwrap_or(0);
         let is_in_sync = self.info.leader_node.is_some() && self.info.in_sync.contains(&node);
         let but = match &*own.role {
-            "voteless" | "joining" => {
-                "cannot vote in elections until it has caught up with a leader".to_owned()
-            }
+            "voteless" | "joining" => "its replica is new or has lost its Raft state, so it cannot vote in \
+                elections until it has caught up with a leader, which it does automatically"
+                .to_owned(),
             _ if !own.failure.is_empty() => {
-                return Some(format!("broker {node}'s replica is offline, {}", gist(&own.failure)));
+                return Some(format!(
+                    "broker {node}'s replica is offline after a storage error ({}); see `raftline cluster \
+                     health` for the next step",
+                    gist(&own.failure)
+                ));
             }
-            "stuck" | "busy" => "either its disk or the partition's thread hangs".to_owned(),
+            "stuck" | "busy" => "its replica hangs (check that broker's disk, and restart the broker if \
+                the disk responds)"
+                .to_owned(),
             _ if is_full(status) => "its disk is full".to_owned(),
             _ if is_in_sync => return None,
             _ if !unheard.is_empty() && own.last_index < committed => {
@@ -156,7 +167,8 @@ impl PartitionView<'_> {
     fn evidence(&self, node: u32) -> String {
         match (self.sight.nodes.get(&node), replica(self.sight, node, self.info.group)) {
             (Some(Err(error)), _) => format!("broker {node}: {error}"),
-            (_, None) => format!("broker {node}: no replica"),
+            (None, None) => format!("broker {node}: its replica was lost with its data directory"),
+            (_, None) => format!("broker {node}: its assigned replica is not created or loaded yet"),
             (_, Some(it)) if !it.failure.is_empty() => format!("broker {node}: offline: {}", it.failure),
             (_, Some(it)) if it.term == 0 => format!("broker {node}: {}", it.role),
             (_, Some(ReplicaStatus { role, term, last_index, durable_index, commit_index, .. })) => format!(

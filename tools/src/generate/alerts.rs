@@ -127,7 +127,8 @@ const ALERTS: &[Alert] = &[
             raftline_disk_size_bytes{JOB}",
         minutes: 10,
         severity: WARNING,
-        summary: "{{ $labels.instance }} has less than 10% of its disk left for new records.",
+        summary: "{{ $labels.instance }} is low on disk space: less than 10% of the disk remains before \
+            the broker rejects produce requests.",
         remedy: "Lower `retention.bytes` or `retention.ms` of large topics with `raftline topic \
             alter`, enlarge the disk, or add a broker.",
     },
@@ -198,10 +199,10 @@ const ALERTS: &[Alert] = &[
         severity: WARNING,
         summary: "Share group {{ $labels.group }} has not finished processing a record that is over an hour old.",
         remedy: "Run `raftline share describe GROUP`. If the group has no members, or its backlog grows, \
-            start more consumers before retention deletes the records. The group stops reading a partition \
-            that has `share.partition.max.record.locks` unfinished records, including delayed ones. In that \
-            case, raise the limit with `raftline share alter`. If the group delays records for over an hour \
-            on purpose, raise the alert's threshold.",
+            start more consumers before retention deletes the records. A partition also stalls once \
+            `share.partition.max.record.locks` of its records are unacknowledged or waiting for a delayed \
+            delivery; raise that limit with `raftline share alter`. Raise the alert's threshold if delays \
+            of over an hour are intended.",
     },
     Alert {
         name: "DeadLettersStuck",
@@ -210,12 +211,12 @@ const ALERTS: &[Alert] = &[
         severity: WARNING,
         summary: "Share group {{ $labels.group }} has {{ $value }} records waiting to be written to its \
                   dead-letter topic.",
-        remedy: "Find the dead-letter topic with `raftline share configs GROUP`. It must exist, have a \
-            leader, and have `errors.deadletterqueue.group.enable=true`. To create it, run `raftline share \
-            alter GROUP --create-dlq`. The broker that leads the records' original partition logs why a \
-            write failed. If that partition's leader has changed, the writes resume only when a consumer \
-            fetches from it. The group stops reading a partition that has `share.partition.max.record.locks` \
-            unfinished records, including these.",
+        remedy: "Run `raftline share configs GROUP` to find the dead-letter topic. Check that it exists \
+            (`raftline share alter GROUP --create-dlq` creates it), has a leader, and has \
+            `errors.deadletterqueue.group.enable=true`. The write error is in the log of the broker that \
+            leads the consumed partition. Keep a consumer running, because the writes resume after a \
+            leader change only on a fetch. Delivery stalls once `share.partition.max.record.locks` records \
+            are waiting.",
     },
     Alert {
         name: "LastStableOffsetStuck",
@@ -245,8 +246,8 @@ const ALERTS: &[Alert] = &[
         query: "increase(raftline_alarms_total{JOB}[1h]) > 0",
         minutes: 0,
         severity: CRITICAL,
-        summary: "An internal consistency check failed on {{ $labels.instance }}. The cause is a bug, or bad \
-            data from another broker or the disk.",
+        summary: "An internal consistency check failed on {{ $labels.instance }}. This indicates a bug or \
+            corrupt data, and should be reported.",
         remedy: "Save the broker's log output and a copy of its data directory. Check the copy with \
             `raftline log verify DIR`, and compare it with another broker's data directory with `raftline \
             log diff DIR DIR`. Include the results in a bug report.",

@@ -87,11 +87,30 @@ const ROWS: [(&str, (usize, usize), &[Panel]); 4] = [
             ("Consumed", "Bps", Rate("raftline_sent_bytes_total", "topic")),
             ("Consumer lag, in records", "short", Sum("raftline_group_lag_records", "group")),
             ("Requests", "reqps", Rate("raftline_request_duration_seconds_count", "door, work")),
-            ("Requests rejected by partitions", "reqps", Rate("raftline_partition_refusals_total", "reason")),
-            ("Request time, p99 (with fetch wait)", "s", P99("raftline_request_duration_seconds", "work")),
+            (
+                "Rejected produce, fetch and delete requests, by \
+                reason",
+                "reqps",
+                Rate("raftline_partition_refusals_total", "reason"),
+            ),
+            (
+                "Request latency, p99 (includes fetches waiting for \
+                records)",
+                "s",
+                P99("raftline_request_duration_seconds", "work"),
+            ),
             ("Errors", "reqps", Rate("raftline_api_errors_total", "door, api")),
-            ("Produce to commit, p99", "s", P99("raftline_topic_commit_latency_seconds", "topic")),
-            ("Produce to first fetch, p99", "s", P99("raftline_topic_end_to_end_latency_seconds", "topic")),
+            (
+                "Latency from produce to commit, p99",
+                "s",
+                P99("raftline_topic_commit_latency_seconds", "topic"),
+            ),
+            (
+                "Latency from produce to first consumer fetch, \
+                p99",
+                "s",
+                P99("raftline_topic_end_to_end_latency_seconds", "topic"),
+            ),
             ("Connections", "short", Sum("raftline_connections", "door")),
             ("Logins", "ops", Rate("raftline_logins_total", "outcome")),
             ("Requests denied by ACLs", "reqps", Rate("raftline_requests_denied_total", "door")),
@@ -112,14 +131,27 @@ const ROWS: [(&str, (usize, usize), &[Panel]); 4] = [
         (8, 7),
         &[
             ("Disk free", "bytes", Sum("raftline_disk_free_bytes", "instance")),
-            ("Written to partition logs", "Bps", Rate("raftline_log_appended_bytes_total", "instance")),
+            (
+                "Bytes written to partition logs per \
+                second",
+                "Bps",
+                Rate("raftline_log_appended_bytes_total", "instance"),
+            ),
             ("Fsync time, p99", "s", P99("raftline_sync_duration_seconds", "instance")),
             ("Topic size, all replicas", "bytes", Sum("raftline_topic_size_bytes", "topic")),
-            ("Read from disk", "Bps", Rate("raftline_page_cache_missed_bytes_total", "instance")),
+            (
+                "Bytes read from disk per second",
+                "Bps",
+                Rate("raftline_page_cache_missed_bytes_total", "instance"),
+            ),
             ("Memory by purpose", "bytes", Max("raftline_memory_budget_used_bytes", "budget")),
             ("CPU cores in use", "short", Rate("process_cpu_seconds_total", "instance")),
             ("Resident memory", "bytes", Sum("process_resident_memory_bytes", "instance")),
-            ("Partition event loop time, p99", "s", P99("raftline_shard_turn_duration_seconds", "instance")),
+            (
+                "Time per pass over queued requests, p99",
+                "s",
+                P99("raftline_shard_turn_duration_seconds", "instance"),
+            ),
         ],
     ),
 ];

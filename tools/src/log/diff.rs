@@ -200,8 +200,8 @@ fn result(comparison: &Comparison) -> String {
         (None, None) if comparison.floor_known => "identical up to the end of the shortest copy".into(),
         (None, None) => {
             format!(
-                "identical up to the end of the shortest copy. Whether a copy has lost entries at its end is \
-                 unknown, because {NO_STATE_FILE}"
+                "identical up to the end of the shortest copy. Entries missing at the end cannot be \
+                 detected, because for at least one copy {NO_STATE_FILE}"
             )
         }
     }

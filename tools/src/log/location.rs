@@ -189,7 +189,11 @@ fn of_group(path: &Path) -> anyhow::Result<LogLocation> {
             });
         }
     }
-    bail!("{}: no segment file has a readable header", path.display())
+    bail!(
+        "{} has segment files, but no segment file has a readable header. Check that you may read the \
+         files. If you may, they are corrupt: use another replica's copy",
+        path.display()
+    )
 }
 
 /// Returns the enclosing data directory and the Raft group's id, if the path has the form `DATA_DIR/groups/ID`.

@@ -50,8 +50,8 @@ impl LogCheck {
             }
             (None, false, bytes) => {
                 format!(
-                    "UNKNOWN: {bytes} bytes after the last entry are a torn tail (an interrupted write), or \
-                     damage. The check cannot tell which, because {NO_STATE_FILE}"
+                    "UNKNOWN: {bytes} bytes after the last entry are either a harmless interrupted write \
+                     or damage. The check cannot tell which, because {NO_STATE_FILE}"
                 )
             }
         }
@@ -59,9 +59,8 @@ impl LogCheck {
 }
 
 /// The message that explains why a log's fsynced length is unknown, and what that means for the check.
-pub(super) const NO_STATE_FILE: &str = "the broker's state file was not found. That file (in the directory \
-     `shard-N`) records how much of each log was fsynced. For a full check, run the command on the broker's \
-     complete data directory";
+pub(super) const NO_STATE_FILE: &str = "the broker's state file was not found. For a full check, run the \
+    command on the broker's complete data directory";
 
 /// Checks one log. Its entries must be intact and consecutive, and each batch must have a valid checksum, counts and
 /// records.
@@ -88,7 +87,7 @@ pub fn check(place: &LogLocation) -> LogCheck {
         match check_batch(&header, &payload) {
             Ok(records) => checked.records += records,
             Err(reason) => {
-                checked.damage = Some(format!("{}: {reason}", super::entry_name(&header)));
+                checked.damage = Some(format!("{} is corrupt: {reason}", super::entry_name(&header)));
                 return checked;
             }
         }
@@ -103,20 +102,21 @@ fn check_batch(header: &raftline_proto::entry::EntryHeader, payload: &bytes::Byt
     let batch = view.header();
     if batch.base_offset != header.base_offset {
         return Err(format!(
-            "the batch begins at offset {}, but the header of its log entry says {}",
+            "its record batch begins at offset {} instead of {}",
             batch.base_offset, header.base_offset
         ));
     }
     if batch.offset_count != header.record_count {
         return Err(format!(
-            "the batch spans {} offsets, but the header of its log entry says {}",
+            "its record batch spans {} offsets instead of {}",
             batch.offset_count, header.record_count
         ));
     }
     if batch.leader_epoch != header.id.term.leader_epoch() {
         return Err(format!(
-            "the batch has leader epoch {}, but its log entry has Raft term {}. The two must be equal",
-            batch.leader_epoch, header.id.term
+            "its record batch has leader epoch {} instead of {}",
+            batch.leader_epoch,
+            header.id.term.leader_epoch()
         ));
     }
     for record in view.records() {
@@ -170,6 +170,12 @@ pub fn run(common: &GlobalOptions, dirs: &[PathBuf]) -> anyhow::Result<ExitCode>
     }
     if common.output == OutputFormat::Text {
         print(&table(&["LOG", ">ENTRIES", ">RECORDS", ">LAST (TERM.INDEX)", "STATE"], &rows))?;
+        if rows.iter().any(|row| row.last().is_some_and(|state| state.starts_with("DAMAGED"))) {
+            output::note(
+                "A running broker repairs most damage from other replicas: check `raftline cluster \
+                 health`. If the damage remains, rebuild the broker with `raftline cluster replace NODE`.",
+            );
+        }
     }
     Ok(if sound { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

@@ -112,10 +112,11 @@ pub(crate) fn check_destination(topic: &str, partition: &PartitionInfo, asked: &
     let is_there = aim.iter().collect::<BTreeSet<_>>() == asked.iter().collect();
     anyhow::ensure!(
         is_there || is_moving(partition),
-        "the move of {topic}/{} was cancelled, by an operator or to rebuild a damaged \
-            replica. Its replicas are on {}. Run the command again to retry",
+        "the move of {topic}/{} was cancelled, and its replicas are on {}. Unless another operator \
+         cancelled it, the cluster did so to rebuild a damaged replica. Once `raftline cluster health` \
+         prints `healthy`, it is safe to run the command again",
         partition.partition,
-        output::nodes(&aim)
+        output::brokers(&aim)
     );
     Ok(())
 }
@@ -152,10 +153,21 @@ pub(super) async fn outcome(
         OutputFormat::Json => {
             print_json(&json!({ "change": id, "outcome": outcome, "last": last, "replicas": info.replicas }))
         }
-        OutputFormat::Text => print(&format!(
-            "change {id} of {topic}/{partition} is {outcome}; replicas: {}\n",
-            output::nodes(&info.replicas)
-        )),
+        OutputFormat::Text => {
+            let target = if has_arrived(&info) {
+                String::new()
+            } else {
+                format!(
+                    "; target replicas: \
+    {}",
+                    output::nodes(&destination(&info))
+                )
+            };
+            print(&format!(
+                "replica change {id} of {topic}/{partition} is {outcome}; current replicas: {}{target}\n",
+                output::nodes(&info.replicas)
+            ))
+        }
     }?)
 }
 

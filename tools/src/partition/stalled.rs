@@ -35,10 +35,10 @@ impl StalledMoves {
         anyhow::ensure!(
             since.elapsed() < REPAIR_WAIT,
             "the move of {name} is stalled: the partition has no leader, and its replica on broker {node} \
-             is offline. The copies on {} are kept. If `raftline cluster health` does not show that replica \
-             as repaired, run `raftline partition recover {name}`.\nThe replica went offline because: \
-             {failure}",
-            output::nodes(&info.removing)
+             is offline. The old replicas on {} are not deleted. Automatic repair has not succeeded so \
+             far. If `raftline cluster health` still lists the replica as offline, run `raftline partition \
+             recover {name}`.\nThe replica went offline because: {failure}",
+            output::brokers(&info.removing)
         );
         Ok(())
     }

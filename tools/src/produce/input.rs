@@ -72,7 +72,10 @@ impl InputArgs {
         let (mut lines, (sender, receiver)) = (self.lines(content)?, mpsc::channel(LINES_AHEAD));
         // The send fails once the command has stopped, which ends the thread.
         let read = move || lines.try_for_each(|line| sender.blocking_send(line));
-        std::thread::Builder::new().name("lines".into()).spawn(read).context("cannot start a thread")?;
+        std::thread::Builder::new().name("lines".into()).spawn(read).context(
+            "cannot start a thread to read the input. Check the free memory and the process limit (ulimit \
+             -u)",
+        )?;
         Ok(receiver)
     }
 

@@ -51,14 +51,18 @@ impl<'a> JsonRecord<'a> {
             bail!(r#"the JSON object has no value. For a tombstone, write "value": null"#);
         }
         (record.key, record.value) = (self.take_bytes("key")?, self.take_bytes("value")?);
-        let partition =
-            self.take("partition").map(|written| whole(written.trim_matches('"')).parse()).transpose();
-        record.partition =
-            partition.context("the `partition` field is not a non-negative integer")?.map(PartitionIndex);
+        let partition = |written: &str| {
+            let index = whole(written.trim_matches('"')).parse().ok().map(PartitionIndex);
+            index.with_context(|| {
+                format!("the `partition` field is not a non-negative integer: found {written}")
+            })
+        };
+        record.partition = self.take("partition").map(partition).transpose()?;
         record.timestamp = self.take("timestamp").map(timestamp).transpose()?;
         if let Some(written) = self.take("headers") {
-            let expected = r#"the headers are neither {"NAME": "VALUE"} nor [{"name": "NAME", "value": "VALUE"}] nor ["NAME", "VALUE"]"#;
-            record.headers.extend(headers(written).context(expected)?);
+            let expected = r#"{"NAME": "VALUE"}, [{"name": "NAME", "value": "VALUE"}] or ["NAME", "VALUE"]"#;
+            let invalid = |error| anyhow!("{error:#}.\nWrite `headers` as {expected}");
+            record.headers.extend(headers(written).map_err(invalid)?);
         }
         // Ignore the fields that say where the record was consumed from.
         let _ = (self.take("topic"), self.take("offset"));
@@ -83,7 +87,13 @@ impl<'a> JsonRecord<'a> {
             (None, Some(coded)) => Ok(Some(
                 BASE64_STANDARD
                     .decode(text(coded)?)
-                    .with_context(|| format!("{name}_base64 is not valid base64"))?
+                    .ok()
+                    .with_context(|| {
+                        format!(
+                            "{name}_base64 is not valid base64: use only A-Z, a-z, 0-9, + and /, padded \
+                             with = to a multiple of 4 characters"
+                        )
+                    })?
                     .into(),
             )),
             (plain, None) => Ok(plain.map(text).transpose()?.map(Bytes::from)),
@@ -132,5 +142,13 @@ fn headers(written: &str) -> anyhow::Result<Vec<Header>> {
             Header { name: text(name.context("a header has no name")?)?, value: fields.take_bytes("value")? };
         fields.finish("name and value").map(|()| header)
     };
-    serde_json::from_str::<Vec<_>>(written)?.into_iter().map(header).collect()
+    serde_json::from_str::<Vec<_>>(written)
+        .ok()
+        .context(
+            "the headers have an unsupported \
+        form",
+        )?
+        .into_iter()
+        .map(header)
+        .collect()
 }

@@ -6,7 +6,6 @@ use super::kcat::KcatRecord;
 use crate::schema::codec::Codec;
 use crate::time;
 use crate::topic::parse_config;
-use anyhow::Context as _;
 use bytes::Bytes;
 use clap::Args;
 use raftline_client::Record;
@@ -69,18 +68,21 @@ impl RecordArgs {
     /// can be produced again unchanged.
     pub(super) fn timestamp_warning(&self, record: &Record) -> Option<String> {
         let ms = record.timestamp.map(Timestamp::get).filter(|ms| Some(*ms) != self.timestamp)?;
-        let advice = match ms {
-            1..time::MILLISECONDS_FROM => {
-                "so retention may delete the record at once. If the timestamp is in seconds, put it in quotes or \
-                 multiply it by 1000"
-            }
-            MICROSECONDS_FROM.. => {
-                "which is far in the future. If the timestamp is in microseconds or nanoseconds, convert it to \
-             milliseconds"
-            }
+        let (meaning, advice) = match ms {
+            1..time::MILLISECONDS_FROM => (
+                format!("means {}, so retention may delete the record at once", time::format_time(ms)),
+                "If it is in seconds, multiply it by 1000",
+            ),
+            MICROSECONDS_FROM.. => (
+                "is far in the future".to_owned(),
+                "If it is in microseconds or nanoseconds, convert \
+    it to milliseconds",
+            ),
             _ => return None,
         };
-        Some(format!("the timestamp {ms} is read as milliseconds ({}), {advice}", time::format_time(ms)))
+        Some(format!(
+            "the timestamp {ms} is sent unchanged. It is read as milliseconds, and {meaning}. {advice}"
+        ))
     }
 
     pub(super) fn record(
@@ -112,7 +114,7 @@ impl RecordArgs {
         let is_only_cr = |value: &Bytes| value == "\r" && !self.json && input.leaves_carriage_returns();
         record.value.take_if(|value| self.tombstone && (value.is_empty() || is_only_cr(value)));
         if let (Some(codec), Some(value)) = (codec, &mut record.value) {
-            *value = codec.encode(value).context("the record's value does not match the schema")?.into();
+            *value = codec.encode(value)?.into();
         }
         Ok(record)
     }

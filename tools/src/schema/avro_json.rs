@@ -12,6 +12,18 @@ use std::collections::HashMap;
 /// The named Avro types (records, enums and fixed types), by full name.
 pub(super) type Types<'s> = HashMap<String, &'s Schema>;
 
+/// A fault in the schema itself, which no record can avoid.
+#[derive(Debug)]
+pub(super) struct InvalidSchema(String);
+
+impl std::fmt::Display for InvalidSchema {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(formatter, "the schema is invalid, because {}", self.0)
+    }
+}
+
+impl std::error::Error for InvalidSchema {}
+
 /// Adds the named types that a schema defines to `types`.
 pub(super) fn collect_types<'s>(schema: &'s Schema, types: &mut Types<'s>) {
     if let Some(name) = schema.name() {
@@ -36,7 +48,7 @@ pub(super) fn resolve<'s>(schema: &'s Schema, types: &Types<'s>) -> anyhow::Resu
             types
                 .get(&name)
                 .copied()
-                .ok_or_else(|| anyhow!("the schema refers to the undefined type `{name}`"))
+                .ok_or_else(|| InvalidSchema(format!("it refers to the undefined type `{name}`")).into())
         }
         schema => Ok(schema),
     }
@@ -137,7 +149,13 @@ fn read_default(value: &Value, schema: &Schema, types: &Types<'_>) -> anyhow::Re
     match resolve(schema, types)? {
         Schema::Decimal(_) => Ok(AvroValue::Decimal(bytes(value)?.into())),
         Schema::Union(union) => {
-            let first = union.variants().first().context("the union has no types")?;
+            let first = union.variants().first().ok_or_else(|| {
+                InvalidSchema(
+                    "it has a union without any \
+                types"
+                        .to_owned(),
+                )
+            })?;
             match read_default(value, first, types) {
                 Ok(value) => Ok(AvroValue::Union(0, Box::new(value))),
                 // Since Avro 1.12, the default may have any of the union's types.
@@ -180,12 +198,14 @@ fn variant_name(schema: &Schema) -> String {
 /// Decodes Avro's JSON form of bytes: a string with one character per byte.
 fn bytes(value: &Value) -> anyhow::Result<Vec<u8>> {
     let text = value.as_str().ok_or_else(|| {
-        anyhow!("expected Avro bytes, written as a string with one character per byte, but found {value}")
+        anyhow!("found the JSON value {value}, but Avro bytes must be a string with one character per byte")
     })?;
-    let byte = |one: char| u8::try_from(u32::from(one));
-    text.chars().map(byte).collect::<Result<_, _>>().with_context(|| {
-        "a character is outside the byte range (\\u0000 to \\u00ff): write one character per byte".to_owned()
-    })
+    let byte = |one: char| {
+        u8::try_from(one).ok().with_context(|| {
+            format!("`{one}` is not a byte. Write Avro bytes as characters from \\u0000 to \\u00ff")
+        })
+    };
+    text.chars().map(byte).collect()
 }
 
 /// Returns a decimal's unscaled value, in the fewest two's-complement bytes.
@@ -209,6 +229,7 @@ fn unscaled(value: &Value, decimal: &DecimalSchema) -> anyhow::Result<Vec<u8>> {
     let padded = format!("{whole}{fraction:0<width$}", width = decimal.scale);
     let number: i128 = padded
         .parse()
+        .ok()
         .with_context(|| format!("`{text}` is not a decimal of up to 38 digits, such as \"12.34\""))?;
     let bytes = number.to_be_bytes();
     let sign = if number < 0 { 0xff } else { 0 };
@@ -230,10 +251,12 @@ pub(super) fn to_json(value: AvroValue, schema: &Schema, types: &Types<'_>) -> a
             json!(format_decimal(&Vec::try_from(value)?, decimal.scale)?)
         }
         (AvroValue::Union(at, value), Schema::Union(union)) => {
-            let variant = union
-                .variants()
-                .get(usize::try_from(at)?)
-                .context("the value refers to a branch that the schema's union does not have")?;
+            let variant = union.variants().get(usize::try_from(at)?).with_context(|| {
+                format!(
+                    "the data is corrupt or was written with another schema (a union has no type number \
+                     {at})"
+                )
+            })?;
             to_json(*value, variant, types)?
         }
         (AvroValue::Array(items), Schema::Array(array)) => {

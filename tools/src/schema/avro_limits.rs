@@ -35,10 +35,10 @@ impl<'b> LimitCheck<'b> {
         if depth > DEPTH_MAX {
             bail!("the record's values are nested more than {DEPTH_MAX} levels deep");
         }
-        self.values_left = self
-            .values_left
-            .checked_sub(1)
-            .context("the record declares too many values for its size in bytes, so it is not decoded")?;
+        self.values_left = self.values_left.checked_sub(1).context(
+            "the data is probably corrupt. It claims too many values for its size, and decoding it could \
+             exhaust the memory",
+        )?;
         match resolve(schema, types)? {
             Schema::Null => {}
             Schema::Boolean => self.skip(1)?,
@@ -59,10 +59,10 @@ impl<'b> LimitCheck<'b> {
             })?,
             Schema::Union(union) => {
                 let at = usize::try_from(self.number()?)?;
-                let variant = union
-                    .variants()
-                    .get(at)
-                    .context("the Avro data refers to a branch that the schema's union does not have")?;
+                let variant = union.variants().get(at).context(
+                    "the data is corrupt or was written with another schema (it selects a type that the \
+                     union lacks)",
+                )?;
                 self.value(variant, types, depth + 1)?;
             }
             Schema::Record(record) => {

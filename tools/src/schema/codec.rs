@@ -71,7 +71,8 @@ impl Codec {
         let language = Language::named(&schema.language);
         let language = language.ok_or_else(|| {
             anyhow!(
-                "schema {} is written in {}, which this version does not support",
+                "schema {} is written in {}, which this CLI does not support. It supports Avro, JSON \
+                 Schema and Protobuf; omit --schema to use raw bytes",
                 found.id,
                 schema.language
             )
@@ -97,23 +98,28 @@ impl Codec {
         let mut bytes = framing::head(self.id).to_vec();
         match &self.kind {
             Kind::Avro { schema, others } => {
-                let value: Value = serde_json::from_slice(text).context("the value is not valid JSON")?;
+                let value = parse_json(text)?;
                 let all: Vec<&apache_avro::Schema> = [&**schema].into_iter().chain(others).collect();
                 let mut types = avro_json::Types::new();
                 all.iter().for_each(|schema| avro_json::collect_types(schema, &mut types));
-                let written = avro_json::from_json(&value, schema, &types)?;
+                let written = avro_json::from_json(&value, schema, &types).map_err(mismatch)?;
                 GenericDatumWriter::builder(schema)
                     .schemata(all)?
                     .build()?
-                    .write_value(&mut bytes, written)?;
+                    .write_value(&mut bytes, written)
+                    .map_err(mismatch)?;
             }
             Kind::Json(validator) => {
-                let value: Value = serde_json::from_slice(text).context("the value is not valid JSON")?;
+                let value = parse_json(text)?;
                 let validator = (**validator).as_ref().map_err(|error| {
-                    anyhow!("records cannot be validated against schema {}: {error}", self.id)
+                    anyhow!(
+                        "schema {} is invalid or unsupported, so records cannot be validated against it. \
+                         Register a corrected schema.\nCause: {error}",
+                        self.id
+                    )
                 })?;
                 if let Err(error) = validator.validate(&value) {
-                    bail!("at `{}`: {error}", error.instance_path());
+                    return Err(mismatch(anyhow!("at `{}`: {error}", error.instance_path())));
                 }
                 bytes.extend_from_slice(text);
             }
@@ -123,8 +129,8 @@ impl Codec {
                     .context("no Protobuf message type was chosen: name one with --schema-message")?;
                 bytes.extend(framing::message_head(&message_path(&kind)));
                 let mut reader = serde_json::Deserializer::from_slice(text);
-                let value = DynamicMessage::deserialize(kind, &mut reader)?;
-                reader.end()?;
+                let value = DynamicMessage::deserialize(kind, &mut reader).map_err(mismatch)?;
+                reader.end().map_err(mismatch)?;
                 value.encode(&mut bytes)?;
             }
         }
@@ -154,6 +160,20 @@ impl Codec {
                 serde_json::to_vec(&DynamicMessage::decode(kind, data)?)?
             }
         })
+    }
+}
+
+fn parse_json(text: &[u8]) -> anyhow::Result<Value> {
+    serde_json::from_slice(text)
+        .map_err(|error| anyhow!("--schema needs JSON, but the value is not valid JSON ({error})"))
+}
+
+/// Blames an encoding error on the record, unless the schema itself is at fault.
+fn mismatch(error: impl Into<anyhow::Error>) -> anyhow::Error {
+    let error = error.into();
+    match error.downcast_ref::<avro_json::InvalidSchema>() {
+        Some(invalid) => anyhow!("{invalid}. Register a corrected schema"),
+        None => anyhow!("the record's value does not match the schema: {error:#}"),
     }
 }
 

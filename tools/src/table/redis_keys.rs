@@ -147,6 +147,12 @@ async fn read(table: &RedisTable, commands: &[Vec<&[u8]>]) -> anyhow::Result<Vec
 fn without_errors(table: &RedisTable, replies: Vec<RedisReply>) -> anyhow::Result<Vec<RedisReply>> {
     for reply in &replies {
         if let RedisReply::Error(text) = reply {
+            ensure!(
+                !text.starts_with("WRONGTYPE"),
+                "a key in table `{}` has the wrong Redis type for this command (WRONGTYPE). Use a Redis \
+                 client to check the key's type (`TYPE KEY`) and to access the key",
+                table.name()
+            );
             bail!("a Redis command on table `{}` failed: {}", table.name(), printable(text));
         }
     }
@@ -171,4 +177,5 @@ fn strings(reply: &RedisReply) -> Vec<Vec<u8>> {
 }
 
 const KEYS_AT_ONCE: usize = 1000;
-const UNEXPECTED: &str = "the broker's reply to SCAN has an unknown form: it may run a different version";
+const UNEXPECTED: &str = "the keys cannot be listed, because the broker's reply to SCAN is malformed. \
+    Check that this CLI and the brokers run the same Raftline version";

@@ -6,7 +6,7 @@ use crate::partition::destination;
 use crate::timeouts::bounded;
 use anyhow::{Context as _, ensure};
 use clap::Args;
-use raftline_client::{NodeId, RedisTable, RegionStatus};
+use raftline_client::{NodeId, RedisTable, RegionStatus, TableError};
 use serde_json::json;
 use std::time::Duration;
 
@@ -41,8 +41,10 @@ pub(super) async fn split(common: &GlobalOptions, args: SplitArgs) -> anyhow::Re
     }
     // The copy takes time in proportion to the region's size, so --timeout limits only each check.
     loop {
-        let regions =
-            table.status().await.context("the split continues, but its progress cannot be read")?.regions;
+        let regions = match table.status().await {
+            Err(TableError::NotFound { .. }) => anyhow::bail!("table `{name}` was deleted during the split"),
+            status => status.context("the split continues, but its progress cannot be read")?.regions,
+        };
         if let Some(RegionStatus { partition, slots, .. }) = regions.iter().find(|it| it.slots.start == slot)
         {
             let text = format!(

@@ -71,8 +71,9 @@ impl FenceArgs {
         match table.commit(Txn::new().when(held).then(Operation::nested(txn))).await?.results.pop() {
             Some(OperationResult::Nested(outcome)) => Ok(outcome),
             _ => bail!(
-                "nothing was changed: the lock `{}` with token {token} is not held in table `{}`. Take the lock \
-                 again, and make sure that it is in the same table as the keys that you change",
+                "nothing was changed: the lock `{}` with token {token} is not held in table `{}`. If you \
+                 took the lock in that table, it has been lost or released, so take it again. Otherwise, \
+                 note that --fence needs the lock and the keys in the same table",
                 output::printable(key),
                 table.name()
             ),
@@ -130,7 +131,10 @@ pub(super) async fn delete(common: &GlobalOptions, args: DeleteKeysArgs) -> anyh
     let range = if all { KeyRange::all() } else { selection.into_range()? };
     let outcome = fence.commit(common, &table, Txn::new().then(Operation::delete(range))).await?;
     let [OperationResult::Delete(deleted)] = outcome.results[..] else {
-        bail!("the broker did not report the number of deleted keys: it may run a different version")
+        bail!(
+            "the broker accepted the delete, but did not report the number of deleted keys. Check that \
+             this CLI and the brokers run the same Raftline version"
+        )
     };
     common.print(
         &deleted_text(deleted),

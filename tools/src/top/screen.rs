@@ -91,7 +91,8 @@ fn draw_detail(frame: &mut Frame<'_>, area: Rect, snapshot: &TopSnapshot, view: 
     let inner = block.inner(area);
     frame.render_widget(block, area);
     let Some(row) = table.rows.iter().find(|row| row.name == *name) else {
-        return frame.render_widget("The brokers no longer report metrics for this item.", inner);
+        return frame
+            .render_widget("No metrics any more: it was deleted, or its brokers do not answer.", inner);
     };
     let (headings, now) = (table.headings(), table.cells(row));
     let chart = |column: usize| {
@@ -129,7 +130,7 @@ fn cells(length: usize) -> u16 {
     u16::try_from(length).unwrap_or(u16::MAX)
 }
 
-const KEYS: &str = "q quit · Tab table · ↑ ↓ select · Enter details · s sort · r reverse · / filter";
+const KEYS: &str = "q quit · Tab next pane · ↑↓ move · Enter details · s sort · r reverse · / filter";
 
 const TREND_WIDTH_MIN: u16 = 5;
 const TREND_WIDTH_MAX: u16 = 20;

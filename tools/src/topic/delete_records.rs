@@ -166,8 +166,9 @@ async fn plan(admin: &Admin, wanted: BTreeMap<TopicPartition, StartAt>) -> anyho
             StartAt::Offset(offset) => {
                 ensure!(
                     offset <= end,
-                    "nothing was deleted, because {partition} ends at offset {end}: choose that offset or a lower one, \
-                     or use --partition. If you meant a timestamp, write it as @TIME"
+                    "nothing was deleted, because {partition} ends at offset {end}: choose that offset or \
+                     a lower one, or select only the other partitions with --partition. If you meant a \
+                     timestamp, write it as @TIME"
                 );
                 offset
             }

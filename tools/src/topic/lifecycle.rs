@@ -127,7 +127,9 @@ async fn change_each(
         print_json(&documents)?;
     }
     let skipped = match names.get(documents.len()) {
-        Some(next) => format!("; {next} and the topics after it were not tried"),
+        Some(next) => {
+            format!(", and {} more were not tried, starting with {next}", names.len() - documents.len())
+        }
         None => String::new(),
     };
     ensure!(failed == 0, "{failed} of {} topics could not be {done}{skipped}", names.len());

@@ -61,7 +61,10 @@ fn expand_braces(pattern: &str) -> anyhow::Result<Vec<String>> {
         && let Some((inside, after)) = tail.split_once('}')
     {
         let choices = choices(inside).with_context(|| {
-            format!("`{pattern}` is not a valid pattern: write a list such as {{eu,us}} or a range such as {{1..3}}")
+            format!(
+                "`{pattern}` is not a valid pattern: write a list such as {{eu,us}} or an ascending range \
+                 of numbers such as {{1..3}}"
+            )
         })?;
         ensure!(
             names.len() * choices.len() <= NAMES_MAX,

@@ -129,7 +129,9 @@ fn every_kind_of_problem_is_reported() {
     let alarm = AlarmStatus::default().group(2).topic("t".into()).partition(1).text("Odd".into());
     check(
         |_, status| (status.alarm_count, status.alarms) = (4, vec![alarm]),
-        "4 alarms (failed internal consistency checks) since it started, most recently in t/1: Odd",
+        "4 alarms (failed internal consistency checks) since it started. This indicates a bug or corrupt \
+         data. Please report it with `raftline debug bundle`. Detail for the report, from the latest alarm \
+         in t/1: Odd",
     );
     let peer = PeerStatus::default().node(2).address("b:9".into());
     check(|_, status| status.peers = vec![peer.clone()], "cannot reach broker 2 at b:9");
