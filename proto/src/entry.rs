@@ -340,38 +340,45 @@ const fn kind_description(kind: EntryKind) -> &'static str {
     }
 }
 
+/// Reports an entry whose contents are invalid, with the advice first and the technical detail last.
+fn corrupt(formatter: &mut core::fmt::Formatter<'_>, detail: core::fmt::Arguments<'_>) -> core::fmt::Result {
+    write!(
+        formatter,
+        "the entry is corrupt and cannot be read. See docs/recovery.md, and please report this with \
+         `raftline debug bundle` (detail for developers: {detail})"
+    )
+}
+
 impl core::fmt::Display for EntryError {
     fn fmt(&self, formatter: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         match self {
-            Self::Empty => write!(formatter, "expected a log entry, but found only zero bytes"),
+            Self::Empty => write!(formatter, "found only zeros where an entry should start"),
             Self::Truncated { needed, available } => {
-                write!(formatter, "truncated entry: {needed} bytes needed, {available} available")
+                write!(formatter, "an entry is incomplete, with {available} bytes where {needed} are needed")
             }
-            Self::Magic { found } => write!(
-                formatter,
-                "expected a log entry, but found the magic number {found:#06x} instead of {MAGIC:#06x}"
-            ),
+            Self::Magic { .. } => write!(formatter, "found unrecognisable bytes where an entry should start"),
             Self::Version { found } => write!(
                 formatter,
-                "an entry has the unknown format version {found} (the newest known version is {VERSION})"
+                "an entry has the unknown format version {found}; if a newer Raftline wrote this log, use \
+                 that version instead"
             ),
             Self::Kind { found } => {
-                write!(formatter, "an entry has the unknown kind {found}")
+                write!(formatter, "an entry's header is corrupt, with the unknown entry type {found}")
             }
             Self::Id { found } => {
                 write!(
                     formatter,
-                    "the entry's index ({}) or term ({}) is out of range",
+                    "an entry's header is corrupt, with the impossible Raft position index {}, term {}",
                     found.index, found.term
                 )
             }
             Self::PayloadTooLarge { found } => write!(
                 formatter,
-                "payload of {found} bytes exceeds the limit of {}",
-                crate::limits::ENTRY_PAYLOAD_BYTES_MAX
+                "an entry has the impossible size of \
+             {found} bytes"
             ),
-            Self::RecordCount { kind, found } => {
-                write!(formatter, "the entry ({}) cannot have {found} records", kind_description(*kind))
+            Self::RecordCount { found, .. } => {
+                write!(formatter, "an entry's header is corrupt, with the impossible record count {found}")
             }
             Self::Crc { stored, computed } => {
                 write!(formatter, "checksum mismatch: {stored:08x} stored, {computed:08x} computed")
@@ -386,17 +393,16 @@ impl core::fmt::Display for EntryError {
                 ..
             } => write!(formatter, "{reason}"),
             Self::Payload { kind, reason } => {
-                write!(formatter, "the entry ({}) is corrupt: {reason}", kind_description(*kind))
+                corrupt(formatter, format_args!("in {}, {reason}", kind_description(*kind)))
             }
-            Self::Batch(reason) => write!(formatter, "the entry's record batch is corrupt: {reason}"),
-            Self::Stamp { id, what, header, batch } => {
-                write!(
-                    formatter,
-                    "entry {} of term {} is inconsistent: its header has {what} {header}, but its record batch \
-                     has {batch}",
-                    id.index, id.term
-                )
-            }
+            Self::Batch(reason) => corrupt(formatter, format_args!("{reason}")),
+            Self::Stamp { id, what, header, batch } => corrupt(
+                formatter,
+                format_args!(
+                    "the header at index {} has {what} {header}, but its batch has {batch}",
+                    id.index
+                ),
+            ),
         }
     }
 }

@@ -142,7 +142,7 @@ pub fn encode_metadata(records: &[MetadataRecord]) -> Result<Vec<u8>, PayloadErr
 /// # Errors
 /// Fails if the input is malformed, out of order or over a limit.
 pub fn decode_metadata(bytes: &[u8]) -> Result<Vec<MetadataRecord>, PayloadError> {
-    at_most("bytes of metadata", bytes.len(), limits::ENTRY_PAYLOAD_BYTES_MAX as usize)?;
+    no_longer("metadata change", bytes.len(), limits::ENTRY_PAYLOAD_BYTES_MAX as usize)?;
     let mut reader = Reader::new(bytes);
     check_version(&mut reader)?;
     let records = get_records(&mut reader)?;
@@ -156,7 +156,7 @@ pub(crate) fn put_records(writer: &mut Writer, records: &[MetadataRecord]) -> Re
     for record in records {
         put_record(writer, record)?;
     }
-    at_most("bytes of metadata", writer.len(), limits::ENTRY_PAYLOAD_BYTES_MAX as usize)
+    no_longer("metadata change", writer.len(), limits::ENTRY_PAYLOAD_BYTES_MAX as usize)
 }
 
 pub(crate) fn get_records(reader: &mut Reader<'_>) -> Result<Vec<MetadataRecord>, PayloadError> {
@@ -231,7 +231,7 @@ fn put_record(writer: &mut Writer, record: &MetadataRecord) -> Result<(), Payloa
         }
         MetadataRecord::GroupConfigured { group, configs } => {
             writer.u8(TAG_GROUP_CONFIGURED);
-            put_text(writer, "bytes of a group id", group, limits::TEXT_BYTES_MAX)?;
+            put_text(writer, "group id", group, limits::TEXT_BYTES_MAX)?;
             put_configs(writer, configs)?;
         }
         MetadataRecord::BrokerConfigured { node, configs } => {
@@ -364,7 +364,7 @@ fn get_record(reader: &mut Reader<'_>) -> Result<MetadataRecord, PayloadError> {
         }
         TAG_FEATURE_LEVEL => {
             let level = reader.u64()?;
-            let level = u32::try_from(level).map_err(|_| PayloadError::Limit {
+            let level = u32::try_from(level).map_err(|_| PayloadError::TooHigh {
                 what: "feature level",
                 found: level,
                 max: u32::MAX.into(),
@@ -532,7 +532,7 @@ fn put_text(
     text: &str,
     bytes_max: usize,
 ) -> Result<(), PayloadError> {
-    at_most(what, text.len(), bytes_max)?;
+    no_longer(what, text.len(), bytes_max)?;
     writer.u16(u16::try_from(text.len()).expect("the bounds on texts fit 16 bits"));
     writer.bytes(text.as_bytes());
     Ok(())
@@ -564,6 +564,10 @@ fn check_membership(membership: &Membership) -> Result<(), PayloadError> {
         return Err(PayloadError::Order { what: "voters and learners together" });
     }
     Ok(())
+}
+
+fn no_longer(what: &'static str, found: usize, max: usize) -> Result<(), PayloadError> {
+    (found <= max).then_some(()).ok_or(PayloadError::TooLong { what, found: found as u64, max: max as u64 })
 }
 
 fn at_most(what: &'static str, found: usize, max: usize) -> Result<(), PayloadError> {

@@ -202,7 +202,7 @@ fn decode_one(reader: &mut Reader<'_>) -> Result<ProducerState, PayloadError> {
         let greatest = batch.base_sequence.max(batch.last_sequence);
         if greatest > SEQUENCE_MAX {
             let (found, max) = (u64::from(greatest), u64::from(SEQUENCE_MAX));
-            return Err(PayloadError::Limit { what: "as a sequence", found, max });
+            return Err(PayloadError::TooHigh { what: "sequence number", found, max });
         }
         batches.push(batch);
     }

@@ -293,7 +293,7 @@ fn producer_state_must_be_ordered_and_within_limits() {
     let two = vec![producer(1, vec![]), producer(2, (1..=5).map(batch).collect())];
     assert_eq!(decoded(two), Err(PayloadError::NoBatches { producer: ProducerId(1) }));
     let absurd = RememberedBatch { last_sequence: 1 << 31, ..batch(1) };
-    let limit = PayloadError::Limit { what: "as a sequence", found: 1 << 31, max: (1 << 31) - 1 };
+    let limit = PayloadError::TooHigh { what: "sequence number", found: 1 << 31, max: (1 << 31) - 1 };
     assert_eq!(decoded(vec![producer(1, vec![absurd])]), Err(limit));
     // Four billion producers; the maximum count with no bytes behind it; six batches.
     for absurd in [&[1, 0, 3, 255, 255, 255, 255][..], &[1, 0, 3, 0, 8, 0, 0]] {
@@ -368,14 +368,14 @@ fn metadata_over_its_limits_cannot_be_encoded() {
     let name = "n".repeat(250);
     let topic =
         MetadataRecord::TopicCreated { id: TopicId(1), name, partitions: Vec::new(), configs: [].into() };
-    assert_eq!(refused(&[topic]), PayloadError::Limit { what: "topic name", found: 250, max: 249 });
+    assert_eq!(refused(&[topic]), PayloadError::TooLong { what: "topic name", found: 250, max: 249 });
     let whole =
         added(vec![
             PartitionRecord { group: GroupId(1), replicas: vec![NodeId(1); 16], changes: None };
             10_000
         ]);
     let bytes = whole.iter().cycle().take(30).cloned().collect::<Vec<_>>();
-    assert!(matches!(refused(&bytes), PayloadError::Limit { what: "bytes of metadata", .. }));
+    assert!(matches!(refused(&bytes), PayloadError::TooLong { what: "metadata change", .. }));
 }
 
 #[test]

@@ -272,12 +272,18 @@ impl From<CursorError> for RecordError {
     }
 }
 
+/// Explains why a state machine cannot load its log, and what the operator can do.
+pub(crate) fn unreadable(detail: impl fmt::Display) -> alloc::string::String {
+    alloc::format!(
+        "its stored data is corrupt or comes from a newer Raftline. If other brokers run a newer version, \
+         upgrade this one. Otherwise report this with `raftline debug bundle` (detail for developers: {detail})"
+    )
+}
+
 impl fmt::Display for RecordError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Malformed(error) => {
-                write!(formatter, "a stored coordinator record is malformed: {error}")
-            }
+            Self::Malformed(error) => formatter.write_str(&unreadable(error)),
             Self::Kind { found } => {
                 write!(
                     formatter,
@@ -292,19 +298,12 @@ impl fmt::Display for RecordError {
                     newer Raftline"
                 )
             }
-            Self::Tag { found } => write!(
-                formatter,
-                "a stored coordinator record is malformed (unknown \
-                tag {found})"
-            ),
+            Self::Tag { found } => formatter.write_str(&unreadable(format_args!("unknown tag {found}"))),
             Self::Number { found } => {
-                write!(formatter, "a stored coordinator record contains the out-of-range number {found}")
+                formatter.write_str(&unreadable(format_args!("out-of-range number {found}")))
             }
             Self::NoTopicName { id } => {
-                write!(
-                    formatter,
-                    "a stored coordinator record is malformed (topic id {id:032x} has no topic name)"
-                )
+                formatter.write_str(&unreadable(format_args!("topic id {id:032x} has no topic name")))
             }
         }
     }

@@ -127,7 +127,7 @@ impl State for Table {
     }
 
     fn restore(&mut self, _: &[u8]) -> Result<u64, String> {
-        Err("the log holds a snapshot, which this version of Raftline never writes for a table".into())
+        Err(crate::fields::unreadable("unexpected snapshot in the log"))
     }
 
     fn note_gap(&mut self) {

@@ -511,7 +511,7 @@ mod tests {
         damaged[20] ^= 1;
         let cases = [
             (Bytes::from(damaged), "checksum mismatch"),
-            (Bytes::from_static(b"short"), "truncated entry"),
+            (Bytes::from_static(b"short"), "an entry is incomplete"),
             (no_op(GroupId(8), id(4, 10)), "belongs to Raft group 8"),
             (no_op(GROUP, id(4, 11)), "does not follow entry 9 of term 4"),
             (no_op(GROUP, id(3, 10)), "does not follow entry 9 of term 4"),

@@ -207,8 +207,7 @@ impl ParsedSchema {
             (Self::Json(reader), Self::Json(writer)) => json::incompatibilities(reader, writer),
             (Self::Protobuf(reader), Self::Protobuf(writer)) => protobuf::incompatibilities(reader, writer),
             _ if self.language() == writer.language() => {
-                let about = "one of the two schemas was stored without validation, and its types cannot be \
-                    resolved. To register the new version, set the subject's compatibility to NONE";
+                let about = if matches!(self, Self::Unresolved { .. }) { "reader" } else { "writer" };
                 Ok(vec![Incompatibility {
                     code: "UNRESOLVED_SCHEMA",
                     path: "/".to_owned(),

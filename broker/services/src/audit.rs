@@ -174,9 +174,15 @@ impl AuditLog {
         let summary = match outcome {
             Outcome::WouldBeDenied => "a request was served, but would be denied with --acls enforce",
             Outcome::Unauthenticated => "a client failed to authenticate",
+            _ if action == "connect" => "a connection was refused",
             _ => "a request was refused",
         };
-        tracing::warn!(%event, "{summary} (`left_out` counts earlier rejections that were not logged)");
+        let omitted = match left_out {
+            0 => String::new(),
+            count => format!(" (earlier events that were not logged: {count})"),
+        };
+        let why = (!why.is_empty()).then(|| format!("{why:.255}"));
+        tracing::warn!(why, %event, "{summary}{omitted}");
         self.enqueue(event, outcome);
     }
 

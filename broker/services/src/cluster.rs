@@ -181,7 +181,9 @@ impl Cluster {
             failed => {
                 self.forwarder.forget(node);
                 let status = failed.and_then(Result::err);
-                tracing::debug!(%node, ?status, "the controller did not respond");
+                let why = status.as_ref().map_or("the broker is down", |status| status.message());
+                tracing::debug!(%node, why, "the controller did not respond, so a metadata change may or may not have \
+         taken effect");
                 Err(ControllerError::OutcomeUnknown.into())
             }
         }
@@ -353,7 +355,7 @@ impl Cluster {
                 tracing::debug!(
                     error = refused.text,
                     topic = topic.name,
-                    "an internal topic was not created"
+                    "an internal topic was not created: the next request that needs it tries again"
                 );
             }
             if is_final {

@@ -79,8 +79,8 @@ impl Health {
         let stuck = self.view.condition(self.identity.node()).stuck;
         let told = |shard| {
             format!(
-                "shard {shard} is stalled. A shard is a thread that serves partitions; either the thread or \
-                 its disk has stopped responding"
+                "shard {shard} is stalled, so the partitions on that thread are not served. Check whether \
+                 the disk responds, then restart the broker"
             )
         };
         stuck.into_iter().map(told).collect()
@@ -130,8 +130,8 @@ impl Health {
         if self.audit.is_stalled() {
             warnings.push(format!(
                 "audit events cannot be written to the topic {}, so they are queued in memory. Check that \
-                 a majority of the topic's replicas is up, and that the cluster is at feature level \
-                 {ACCESS_LEVEL} or higher",
+                 a majority of the topic's replicas is up. After an upgrade, also check that `raftline \
+                 cluster upgrade status` shows feature level {ACCESS_LEVEL} or higher",
                 AUDIT.name
             ));
         }
@@ -203,7 +203,11 @@ impl Health {
             &majority,
             "without this broker there would be no majority of in-sync voting replicas for these partitions",
         );
-        let unknown = told(&unknown, "no leader has reported its in-sync replicas yet for these partitions");
+        let unknown = told(
+            &unknown,
+            "try again shortly, and run `raftline cluster health` if this \
+         persists. No leader has reported its in-sync replicas yet for these partitions",
+        );
         last.into_iter().chain(majority).chain(unknown).collect()
     }
 

@@ -30,29 +30,47 @@ async fn deliver(cluster: Arc<Cluster>, report: ControllerCommand) {
             "rebuilding the replica from the other replicas"
         );
     }
+    let (partition, change) = describe(&cluster, &report);
     loop {
         match cluster.attempt(report.clone(), limits::FORWARD_LEADER_WAIT).await {
             Ok(_) => return,
             Err(refused) if refused.is_retriable() => {
                 tracing::debug!(
+                    partition,
                     why = refused.text,
-                    ?report,
-                    "a partition's status update has not reached the controller yet: retrying"
+                    "the request to {change} has not reached the \
+                     controller yet: retrying"
                 );
                 tokio::time::sleep(RETRY_WAIT).await;
             }
             Err(refused) => {
                 tracing::warn!(
+                    partition,
                     why = refused.text,
-                    ?report,
-                    "the controller rejected a partition's status update from this broker, and the update \
-                     is not sent again. If a reassignment or replica repair stalls, run `raftline cluster \
-                     health`"
+                    "the controller rejected this broker's request to {change}. The partition's repair or \
+                     reassignment may stall: check it with `raftline cluster health`"
                 );
                 return;
             }
         }
     }
+}
+
+/// Returns the partition that a command concerns, if it is known, and the requested change in words.
+fn describe(cluster: &Cluster, report: &ControllerCommand) -> (Option<String>, &'static str) {
+    let (id, index, change) = match report {
+        ControllerCommand::ReportReplica(RebuildStep { id, index, fate, .. }) => {
+            let change = match fate {
+                ReplicaFate::Damaged => "replace a corrupt replica",
+                ReplicaFate::Outdated => "replace an outdated replica",
+                ReplicaFate::Gone => "rebuild a replica",
+            };
+            (*id, *index, change)
+        }
+        ControllerCommand::SettlePartition { id, index, .. } => (*id, *index, "finish a change of replicas"),
+        _ => return (None, "update a partition"),
+    };
+    (cluster.view.image().topics.get(id).map(|topic| format!("{}/{index}", topic.name)), change)
 }
 
 const AT_ONCE: usize = 16;

@@ -462,7 +462,9 @@ fn fetch_error(reply: OutReply) -> FetchError {
         other => {
             unexpected(&other);
             FetchError::Storage(
-                "the partition returned an unexpected reply, which is a bug in Raftline".to_owned(),
+                "internal error: the partition returned an unexpected reply. Try again, and please report \
+                 this bug with `raftline debug bundle`"
+                    .to_owned(),
             )
         }
     }
@@ -470,8 +472,8 @@ fn fetch_error(reply: OutReply) -> FetchError {
 
 fn unexpected(reply: &OutReply) {
     tracing::error!(
-        ?reply,
-        "a request failed, because a partition returned an unexpected reply. This is a \
-        bug in Raftline: please report it"
+        developer_detail = ?reply,
+        "internal error: one request failed, because a partition returned an unexpected reply. Please \
+         report this bug with `raftline debug bundle`"
     );
 }

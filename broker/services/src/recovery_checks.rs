@@ -128,14 +128,13 @@ impl RecoveryCheck {
         let is_recovering = record.recovery().is_some_and(|recovery| recovery.survivor.is_some());
         let leader = copies.iter().find(|(_, copy)| matches!(copy, CopyState::Readable { leads: true, .. }));
         let reason = match leader.filter(|_| !is_recovering) {
-            Some((node, _)) => format!("broker {node} leads it"),
+            Some((node, _)) => format!(
+                "broker {node} leads it, so it should need no recovery. If it \
+             stays unavailable, run the command again from a machine that can reach that broker"
+            ),
             None => better_copy(&copies, survivor)?,
         };
-        Some(format!(
-            "{topic}/{index} was not recovered, because {reason}. The command planned the recovery without \
-             that broker's copy, so the recovery could lose records. Check that you can reach that broker from \
-             this machine, then run the command again to make a new plan"
-        ))
+        Some(format!("{topic}/{index} was not recovered, because {reason}"))
     }
 
     pub(crate) async fn own_copy_state(&self, group: GroupId) -> CopyState {
@@ -166,14 +165,24 @@ fn better_copy(copies: &BTreeMap<NodeId, CopyState>, survivor: NodeId) -> Option
         Some(CopyState::Unknown | CopyState::Unusable) | None => (0, 0),
     };
     copies.iter().find_map(|(node, copy)| match copy {
-        CopyState::Readable { last, .. } => {
-            (*last > kept).then(|| format!("broker {node} has a more complete copy"))
-        }
+        CopyState::Readable { last, .. } => (*last > kept).then(|| {
+            format!(
+                "broker {node} has a more complete copy than the one that the \
+             command found, so records could be lost. Run the command again from a machine that can reach \
+             that broker"
+            )
+        }),
         CopyState::Unknown => Some(format!(
-            "broker {node} did not report the state of its copy (wait if the broker is still loading the \
-             copy, or stop the broker if it hangs)"
+            "broker {node} did not report the state of its copy, which may have more records. Wait until \
+             that broker has loaded its data, or stop it if it hangs. Then run the command again"
         )),
-        CopyState::Unsupported => (kept == (0, 0)).then(|| format!("broker {node} still has a usable copy")),
+        CopyState::Unsupported => (kept == (0, 0)).then(|| {
+            format!(
+                "broker {node} still has a usable copy \
+         that the command did not find, so records could be lost. Run the command again from a machine \
+         that can reach that broker"
+            )
+        }),
         CopyState::Unusable => None,
     })
 }

@@ -28,7 +28,11 @@ pub(crate) async fn follow_controller(view: Arc<NodeView>, forwarder: Arc<Forwar
                     view.set_image(Arc::new(MetadataImage { applied, ..told }));
                 }
                 Ok(_) => {}
-                Err(reason) => tracing::debug!(reason, "failed to decode the controller's metadata"),
+                Err(reason) => tracing::debug!(
+                    reason,
+                    "failed to decode the controller's metadata: \
+                 keeping the previous metadata, and retrying"
+                ),
             }
         }
         // Pause, because a peer may report newer metadata than the controller returned.
@@ -45,7 +49,9 @@ async fn read(forwarder: &Forwarder) -> Option<(Index, Vec<SnapshotPart>)> {
         failed => {
             forwarder.forget(node);
             let status = failed.and_then(Result::err);
-            tracing::debug!(%node, ?status, "the controller did not return its metadata");
+            let why = status.as_ref().map_or("the broker is down", |status| status.message());
+            tracing::debug!(%node, why, "the controller did not return its metadata: keeping the previous metadata, \
+         and retrying");
             None
         }
     }

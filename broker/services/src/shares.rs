@@ -252,5 +252,10 @@ fn not_leader() -> Failure {
 
 /// Returns the error for a response of the wrong type, which only a broker of another version could send.
 fn unexpected() -> Failure {
-    Failure::new(Code::CoordinatorNotAvailable, "another broker sent an unexpected response: try again")
+    Failure::new(
+        Code::CoordinatorNotAvailable,
+        "the share group's coordinator sent a response that this \
+         broker does not understand, probably because they run different Raftline versions. Try again, \
+         and compare the versions with `raftline cluster nodes`",
+    )
 }

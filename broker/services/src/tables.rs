@@ -204,11 +204,12 @@ impl Tables {
             self.etcd.machines.statuses().into_iter().chain(self.regions.machines.statuses())
         {
             if let Some(why) = status.failure {
-                warnings.insert(format!("this broker cannot serve the table {name}, because {why}"));
+                warnings.insert(format!("this broker cannot serve the table `{name}`, because {why}"));
             } else if status.is_nearly_full {
                 warnings.insert(format!(
-                    "the table {name} has used over 90 % of its quota. A full table rejects new keys, leases and \
-                     locks. Delete keys, or raise its config raftline.table.quota.bytes"
+                    "the table `{name}` has used over 90 % of its quota. A full table rejects new keys, \
+                     leases and \
+                     locks. Delete keys, or raise the topic config raftline.table.quota.bytes"
                 ));
             }
         }

@@ -157,7 +157,7 @@ fn access_changes_need_their_feature_level_are_validated_and_survive_snapshots()
         (user("a", 4095), "iterations"),
         (user("a", 16_385), "iterations"),
         (user("ANONYMOUS", 4096), "name"),
-        (user(&"a".repeat(1025), 4096), "exceed the limit"),
+        (user(&"a".repeat(1025), 4096), "user name is too long"),
         (quota("ip", QuotaKind::Fetch), "not for an ip"),
         (quota("user", QuotaKind::Connections), "is for an ip"),
     ] {

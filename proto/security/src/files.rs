@@ -54,7 +54,7 @@ pub fn expand_home(path: &str, home: Option<&Path>) -> Result<PathBuf, &'static 
     }
     match (Path::new(path).strip_prefix("~"), home.filter(|home| home.is_absolute())) {
         (Ok(rest), Some(home)) => Ok(home.join(rest)),
-        (Ok(_), None) => Err("a full path, because HOME is not set"),
+        (Ok(_), None) => Err("a full path: ~ cannot be expanded, because HOME is not set"),
         (Err(_), _) => Err("a full path: only a leading ~/ is expanded, not ~USER or $VARIABLE"),
     }
 }
@@ -95,7 +95,13 @@ pub fn read_key_pair(certificate: &Path, key: &Path) -> Result<CertifiedKey, Fil
         .next()
         .ok_or_else(|| FileError::new(key, "expected a private key in PEM, without a passphrase"))?;
     let unusable = |error| {
-        FileError::new(key, format!("the file is not a usable key for {}: {error}", certificate.display()))
+        let cause = match error {
+            rustls::Error::InconsistentKeys(rustls::InconsistentKeys::KeyMismatch) => {
+                "the key does not belong to that certificate".to_owned()
+            }
+            other => other.to_string(),
+        };
+        FileError::new(key, format!("the file is not a usable key for {}: {cause}", certificate.display()))
     };
     let provider = crate::tls::provider();
     let Some(public) = version_1_public_key(&chain[0]) else {

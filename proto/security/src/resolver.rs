@@ -77,7 +77,11 @@ impl Resolver {
         let outcome = async {
             let mut pending = pending?;
             let outcome = pending.wait_for(Option::is_some).await.ok().and_then(|outcome| outcome.clone());
-            outcome.unwrap_or_else(|| Err("the look-up was aborted".to_owned()))
+            outcome.unwrap_or_else(|| {
+                Err("the DNS look-up ended without a result because of an internal \
+             error"
+                    .to_owned())
+            })
         };
         let Some(last) = last else { return outcome.await };
         if is_slow {
@@ -103,7 +107,7 @@ impl Resolver {
         }
         if hosts.values().filter(|host| host.pending.is_some()).count() >= LOOK_UPS_MAX {
             return Err(format!(
-                "too many DNS look-ups are pending: {LOOK_UPS_MAX} other names are still waiting for the DNS server"
+                "the DNS server is too slow, and has left {LOOK_UPS_MAX} other look-ups unanswered"
             ));
         }
         if hosts.len() >= HOSTS_MAX && !hosts.contains_key(name) {
@@ -114,7 +118,12 @@ impl Resolver {
         std::thread::Builder::new()
             .name("dns".into())
             .spawn(move || drop(sender.send_replace(Some(resolver.run(&owned)))))
-            .map_err(|error| format!("cannot start a thread for the DNS look-up: {error}"))?;
+            .map_err(|error| {
+                format!(
+                    "this process is out of threads or memory for the DNS look-up \
+             ({error})"
+                )
+            })?;
         hosts.entry(name.to_owned()).or_default().pending = Some(receiver.clone());
         Ok(receiver)
     }
@@ -227,6 +236,9 @@ mod tests {
         for number in 0..LOOK_UPS_MAX {
             assert!(timeout(Duration::ZERO, resolver.resolve(&format!("host-{number}:1"))).await.is_err());
         }
-        assert!(resolver.resolve("another:1").await.unwrap_err().to_string().contains("still waiting"));
+        assert!(resolver.resolve("another:1").await.unwrap_err().to_string().contains(
+            "other look-ups \
+         unanswered"
+        ));
     }
 }

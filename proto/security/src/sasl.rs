@@ -42,8 +42,23 @@ impl Mechanism {
 /// The reason why a SASL exchange failed. It never quotes a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SaslError {
-    #[error("the login data is malformed: expected {0}")]
+    #[error(
+        "the login data is malformed. Check the client's authentication settings, or upgrade its library \
+         (detail for developers: expected {0})"
+    )]
     Malformed(&'static str),
+    #[error("SASL channel binding is not supported: turn it off in the client")]
+    ChannelBinding,
+    #[error(
+        "delegation tokens are not supported: log in with a user name and password, and remove \
+         tokenauth=true"
+    )]
+    DelegationToken,
+    #[error(
+        "SCRAM login failed, because the broker's reply is invalid. Check that the address leads to a \
+         Raftline broker, and that no proxy alters the traffic"
+    )]
+    InvalidChallenge,
     #[error("the SASL authorization id differs from the user name, which is not supported: leave it out")]
     OtherIdentity,
     #[error("wrong user name or password")]
@@ -129,7 +144,10 @@ pub(crate) fn text(message: &[u8]) -> Result<&str, SaslError> {
 /// Parses a GS2 header (RFC 5801), and returns the authorization id and the remaining text. Like Kafka, this does not
 /// support channel binding.
 pub(crate) fn gs2_header(message: &str) -> Result<(Option<String>, &str), SaslError> {
-    const MALFORMED: SaslError = SaslError::Malformed("a header such as `n,,`, without channel binding");
+    const MALFORMED: SaslError = SaslError::Malformed("a GS2 header such as `n,,`");
+    if message.starts_with("p=") {
+        return Err(SaslError::ChannelBinding);
+    }
     let rest = message.strip_prefix("n,").or_else(|| message.strip_prefix("y,")).ok_or(MALFORMED)?;
     match rest.split_once(',').ok_or(MALFORMED)? {
         ("", rest) => Ok((None, rest)),
@@ -144,7 +162,10 @@ pub(crate) fn escape(name: &str) -> String {
 pub(crate) fn unescape(escaped: &str) -> Result<String, SaslError> {
     let name = escaped.replace("=2C", ",").replace("=3D", "=");
     if name.is_empty() || escape(&name) != escaped {
-        return Err(SaslError::Malformed("a name, with =2C for a comma and =3D for an equals sign"));
+        return Err(SaslError::Malformed(
+            "a non-empty user name, with commas and equals signs escaped as \
+         in RFC 5802",
+        ));
     }
     Ok(name)
 }

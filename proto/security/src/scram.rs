@@ -84,7 +84,7 @@ impl ScramServer {
         let [user, client_nonce] =
             attributes(bare, ["n=", "r="]).ok_or(SaslError::Malformed("n=USER,r=NONCE"))?;
         if bare.split(',').any(|extension| extension == "tokenauth=true") {
-            return Err(SaslError::Malformed("a user name, because delegation tokens are not supported"));
+            return Err(SaslError::DelegationToken);
         }
         let user = unescape(user)?;
         if other.is_some_and(|other| other != user) {
@@ -109,9 +109,7 @@ impl ScramServer {
     /// # Errors
     /// Fails if the proof is wrong, or belongs to another exchange.
     pub fn finish(&self, message: &[u8]) -> Result<String, SaslError> {
-        const MALFORMED: SaslError = SaslError::Malformed(
-            "c=HEADER,r=NONCE,p=PROOF, with the header and nonce of this SCRAM exchange",
-        );
+        const MALFORMED: SaslError = SaslError::Malformed("a final SCRAM message that matches the first one");
         let Self { mechanism, credential, .. } = self;
         let (signed, proof) = text(message)?.rsplit_once(",p=").ok_or(MALFORMED)?;
         let [binding, nonce] = attributes(signed, ["c=", "r="]).ok_or(MALFORMED)?;
@@ -152,9 +150,8 @@ impl ScramClient {
     /// # Errors
     /// Fails if the challenge is malformed, belongs to another exchange, or has an iteration count out of range.
     pub fn prove(&self, challenge: &[u8], password: &Secret) -> Result<(String, Secret), SaslError> {
-        const MALFORMED: SaslError =
-            SaslError::Malformed("r=NONCE,s=SALT,i=ITERATIONS, with the nonce of this SCRAM exchange");
-        let (mechanism, challenge) = (self.mechanism, text(challenge)?);
+        const MALFORMED: SaslError = SaslError::InvalidChallenge;
+        let (mechanism, challenge) = (self.mechanism, text(challenge).or(Err(MALFORMED))?);
         let [nonce, salt, iterations] = attributes(challenge, ["r=", "s=", "i="]).ok_or(MALFORMED)?;
         let (salt, iterations) =
             (STANDARD.decode(salt).or(Err(MALFORMED))?, iterations.parse().or(Err(MALFORMED))?);

@@ -44,11 +44,14 @@ pub enum TokenError {
          setting"
     )]
     Audience,
+    #[error("the token lacks the required claim iss (its issuer)")]
+    NoIssuer,
+    #[error("the token lacks the required claim exp (its expiry time)")]
+    NoExpiry,
     #[error(
-        "the token lacks a required claim: it needs iss, exp, and a valid user name in the claim that the \
-         broker's oauth-user-claim setting names"
+        "the token has no valid user name: set the broker's oauth-user-claim to the claim that holds the name"
     )]
-    Incomplete,
+    NoUser,
     #[error(
         "the token has no audience claim: set the broker's oauth-audience-claim to the claim that the issuer uses"
     )]
@@ -101,7 +104,7 @@ impl KeySet {
         // Converts a time claim, which may be fractional, to seconds from now.
         let from_now = |claim: &Value| Some(claim.as_f64()? - now.0 as f64 / 1000.0);
         let skew = rules.clock_skew.as_secs_f64();
-        let left = from_now(&claims["exp"]).ok_or(TokenError::Incomplete)? + skew;
+        let left = from_now(&claims["exp"]).ok_or(TokenError::NoExpiry)? + skew;
         if left <= 0.0 {
             return Err(TokenError::Expired);
         }
@@ -110,7 +113,7 @@ impl KeySet {
         }
         let is_name =
             |user: &&str| (1..=TEXT_BYTES_MAX).contains(&user.len()) && !user.contains(char::is_control);
-        let user = claims[&rules.user_claim].as_str().filter(is_name).ok_or(TokenError::Incomplete)?;
+        let user = claims[&rules.user_claim].as_str().filter(is_name).ok_or(TokenError::NoUser)?;
         if crate::is_reserved(user) {
             return Err(TokenError::ReservedUser);
         }
@@ -149,7 +152,7 @@ impl KeySet {
                 Ok(decoded) => return Ok(decoded.claims),
                 Err(ErrorKind::InvalidSignature) => TokenError::Signature,
                 Err(ErrorKind::InvalidIssuer) => return Err(TokenError::Issuer),
-                Err(ErrorKind::MissingRequiredClaim(_)) => return Err(TokenError::Incomplete),
+                Err(ErrorKind::MissingRequiredClaim(_)) => return Err(TokenError::NoIssuer),
                 Err(_) => return Err(TokenError::Malformed),
             };
         }
@@ -233,18 +236,18 @@ mod tests {
             ("exp", json!(971.5), Ok(1)),
             ("nbf", json!(1030), Ok(90)),
             ("exp", json!(970), Err(TokenError::Expired)),
-            ("exp", json!(null), Err(TokenError::Incomplete)),
+            ("exp", json!(null), Err(TokenError::NoExpiry)),
             ("nbf", json!(1031), Err(TokenError::NotYet)),
             ("nbf", json!("2000"), Err(TokenError::NotYet)),
             ("iss", json!("j"), Err(TokenError::Issuer)),
-            ("iss", json!(null), Err(TokenError::Incomplete)),
+            ("iss", json!(null), Err(TokenError::NoIssuer)),
             ("aud", json!(["x"]), Err(TokenError::Audience)),
             ("aud", json!(null), Err(TokenError::NoAudience)),
             ("aud", json!([]), Err(TokenError::Audience)),
             ("aud", json!("*"), Err(TokenError::Audience)),
             ("sub", json!("ANONYMOUS"), Err(TokenError::ReservedUser)),
             ("sub", json!("*"), Err(TokenError::ReservedUser)),
-            ("sub", json!(""), Err(TokenError::Incomplete)),
+            ("sub", json!(""), Err(TokenError::NoUser)),
         ] {
             let mut claims = claims();
             claims[claim] = value;

@@ -24,8 +24,9 @@ use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage, SubjectAltName};
 use x509_cert::{Certificate, Version};
 
 /// The explanation for rejecting a client's version 1 certificate. It is short enough for an audit event.
-pub const VERSION_1_CLIENT: &str = "X.509 version 1 certificates cannot be verified. Reissue it: openssl x509 -req -in client.csr \
-     -CA ca.pem -CAkey ca.key -days 365 -extfile <(echo basicConstraints=CA:FALSE) -out client.pem";
+pub const VERSION_1_CLIENT: &str = "X.509 version 1 certificates cannot be verified. Ask the owner of your \
+     CA to reissue it with: openssl x509 -req -in client.csr -CA ca.pem -CAkey ca.key -days 365 \
+     -extfile <(echo basicConstraints=CA:FALSE) -out client.pem";
 
 /// The certificates that one end of a connection trusts.
 #[derive(Debug)]
@@ -86,10 +87,11 @@ impl TrustStore {
         }
         if is_version_1(certificate) {
             return Err(explained(format!(
-                "the server's certificate is X.509 version 1, which cannot be verified. Add it to the trust file, or {REISSUE_SERVER}"
+                "the server's certificate is X.509 version 1, which cannot be verified. Add that \
+                 certificate itself to the trust file (the file of trusted certificates), or {REISSUE_SERVER}"
             )));
         }
-        reject_ca(certificate)?;
+        reject_ca(certificate, "server")?;
         verify_server_cert_signed_by_trust_anchor(
             &certificate.try_into()?,
             &self.roots,
@@ -218,7 +220,7 @@ impl ClientCertVerifier for ClientVerifier {
         if is_version_1(certificate) {
             return Err(explained(VERSION_1_CLIENT.to_owned()));
         }
-        reject_ca(certificate)?;
+        reject_ca(certificate, "client")?;
         self.chains.as_ref().ok_or(CertificateError::UnknownIssuer)?.verify_client_cert(
             certificate,
             chain,
@@ -278,10 +280,14 @@ fn verify_pinned(certificate: &Certificate, purpose: ObjectIdentifier, now: Unix
 
 /// Rejects a CA certificate that is presented as a server's or client's own, with a clearer message than webpki's
 /// `CaUsedAsEndEntity`. This is common, because `openssl req -x509` marks every certificate as a CA.
-fn reject_ca(certificate: &[u8]) -> Result<(), Error> {
-    let message = "the certificate is self-signed or marked as a CA (CA:TRUE), and it is not in the trust \
-        file: add it to that file, or have a trusted CA issue a new certificate with CA:FALSE";
-    if ca_flag(certificate) == Some(true) { Err(explained(message.to_owned())) } else { Ok(()) }
+fn reject_ca(certificate: &[u8], side: &str) -> Result<(), Error> {
+    if ca_flag(certificate) != Some(true) {
+        return Ok(());
+    }
+    Err(explained(format!(
+        "the {side}'s certificate is not trusted. It is self-signed or marked as a CA (CA:TRUE), so it \
+         must itself be listed among the trusted certificates, but it is not in the trust file"
+    )))
 }
 
 /// Returns whether the certificate is marked as a CA, or `None` if it has no basic constraints extension.

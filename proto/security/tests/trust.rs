@@ -157,5 +157,5 @@ async fn a_rejected_certificate_is_explained() {
 fn a_version_1_certificate_must_match_its_key() {
     let (certificate, key) = (Identity::version_1(None), Identity::leaf(None).key.serialize_pem());
     let error = files::read_key_pair(certificate.certificate_file().path(), saved(&key).path()).unwrap_err();
-    assert!(error.reason.contains("KeyMismatch"), "{error}");
+    assert!(error.reason.contains("does not belong to that certificate"), "{error}");
 }

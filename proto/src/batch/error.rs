@@ -164,6 +164,8 @@ impl From<CursorError> for RecordError {
     }
 }
 
+const ENCODER_ADVICE: &str = "The producer probably encoded it wrongly: upgrade or fix its client library";
+
 impl fmt::Display for BatchError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -213,8 +215,8 @@ impl fmt::Display for BatchError {
             ),
             Self::Producer { id, epoch, base_sequence } => write!(
                 formatter,
-                "producer id {id}, epoch {epoch} and base sequence {base_sequence} are inconsistent: none may be \
-                 negative unless the id is -1"
+                "an idempotent producer's id, epoch and base sequence must not be negative, but the batch \
+                 has id {id}, epoch {epoch} and base sequence {base_sequence}"
             ),
             Self::Control => {
                 write!(formatter, "a client may not write transaction markers (control batches)")
@@ -223,14 +225,31 @@ impl fmt::Display for BatchError {
                 formatter,
                 "a transactional batch needs a producer id, and its request needs a transactional id"
             ),
-            Self::Marker => write!(formatter, "a control batch is not a valid transaction marker"),
+            Self::Marker => write!(formatter, "a stored transaction marker is corrupt"),
             Self::Attributes { found } => {
+                let flag = match found {
+                    _ if found & 0x08 != 0 => "the LogAppendTime flag",
+                    _ if found & 0x40 != 0 => "the delete horizon flag",
+                    _ => "an unknown flag",
+                };
                 write!(
                     formatter,
-                    "the batch has the attributes {found:#06x}, but a client may set only the compression \
-                     codec and the transactional flag"
+                    "the batch sets {flag} (attributes {found:#06x}), but a client may set only the \
+                     compression codec and the transactional flag"
                 )
             }
+            Self::Record { reason: reason @ RecordError::AfterLast { .. }, .. } => {
+                write!(formatter, "the batch is malformed ({reason}). {ENCODER_ADVICE}")
+            }
+            Self::Record {
+                at,
+                reason:
+                    reason @ (RecordError::Malformed(_)
+                    | RecordError::Length { .. }
+                    | RecordError::Trailing { .. }
+                    | RecordError::OffsetDelta { .. }
+                    | RecordError::HeaderCount { .. }),
+            } => write!(formatter, "record {at} of the batch is malformed ({reason}). {ENCODER_ADVICE}"),
             Self::Record { at, reason } => {
                 write!(formatter, "record {at} of the batch is invalid: {reason}")
             }

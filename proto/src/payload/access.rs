@@ -20,7 +20,7 @@ pub(super) fn put_access(writer: &mut Writer, record: &AccessRecord) -> Result<(
         AccessRecord::AclDeleted(acl) => put_acl(writer, ACL_DELETED, acl)?,
         AccessRecord::Credential { user, mechanism, credential } => {
             writer.u8(CREDENTIAL);
-            put_text(writer, "bytes of a user's name", user, TEXT_BYTES_MAX)?;
+            put_text(writer, "user name", user, TEXT_BYTES_MAX)?;
             writer.u8(mechanism.code().cast_unsigned());
             match credential {
                 Some(credential) => put_credential(writer, *mechanism, credential)?,
@@ -29,13 +29,21 @@ pub(super) fn put_access(writer: &mut Writer, record: &AccessRecord) -> Result<(
         }
         AccessRecord::Quota { entity, kind, rate } => {
             writer.u8(QUOTA);
-            for part in [&entity.user, &entity.client_id, &entity.ip] {
+            for (what, part) in [
+                ("user name", &entity.user),
+                ("client id", &entity.client_id),
+                (
+                    "IP \
+             address",
+                    &entity.ip,
+                ),
+            ] {
                 match part {
                     None => writer.u8(0),
                     Some(EntityName::Default) => writer.u8(1),
                     Some(EntityName::Named(name)) => {
                         writer.u8(2);
-                        put_text(writer, "bytes of an entity's name", name, TEXT_BYTES_MAX)?;
+                        put_text(writer, what, name, TEXT_BYTES_MAX)?;
                     }
                 }
             }
@@ -76,7 +84,7 @@ fn put_acl(writer: &mut Writer, tag: u8, acl: &Acl) -> Result<(), PayloadError> 
     Acl::from_parts(acl.codes().map(i32::from), texts).or(Err(NO_ACL))?;
     writer.u8(tag);
     writer.bytes(&acl.codes().map(i8::cast_unsigned));
-    texts.iter().try_for_each(|text| put_text(writer, "bytes of a name in an ACL", text, TEXT_BYTES_MAX))
+    texts.iter().try_for_each(|text| put_text(writer, "name in the ACL", text, TEXT_BYTES_MAX))
 }
 
 fn get_acl(reader: &mut Reader<'_>) -> Result<Acl, PayloadError> {

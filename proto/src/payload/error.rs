@@ -27,8 +27,12 @@ pub enum PayloadError {
     },
     /// The payload is truncated, too long, or has an invalid value.
     Malformed(CursorError),
-    /// A value exceeds one of [`crate::limits`].
+    /// A count exceeds one of [`crate::limits`]. `what` is a plural noun.
     Limit { what: &'static str, found: u64, max: u64 },
+    /// A length in bytes exceeds one of [`crate::limits`].
+    TooLong { what: &'static str, found: u64, max: u64 },
+    /// A number is above its maximum.
+    TooHigh { what: &'static str, found: u64, max: u64 },
     /// A list is not in ascending order, or has duplicates.
     Order { what: &'static str },
     /// A field has a value that is impossible for its type.
@@ -83,7 +87,13 @@ impl fmt::Display for PayloadError {
             Self::Invalid { what } => write!(formatter, "invalid {what}"),
             Self::Malformed(error) => write!(formatter, "{error}"),
             Self::Limit { what, found, max } => {
-                write!(formatter, "{found} {what} exceed the limit of {max}")
+                write!(formatter, "there are {found} {what}, but the limit is {max}")
+            }
+            Self::TooLong { what, found, max } => {
+                write!(formatter, "the {what} is too long: it has {found} bytes, but the limit is {max}")
+            }
+            Self::TooHigh { what, found, max } => {
+                write!(formatter, "the {what} is {found}, but the limit is {max}")
             }
             Self::Order { what } => write!(formatter, "{what} are out of order or contain duplicates"),
             Self::NoVoters => write!(formatter, "a Raft group's member list needs at least one voter"),

@@ -10,8 +10,13 @@ use alloc::vec::Vec;
 pub(super) fn put_schema(writer: &mut Writer, schema: &Schema) -> Result<(), PayloadError> {
     put_text(writer, "language of a schema", &schema.language, TEXT_BYTES_MAX)?;
     writer.bytes(&schema.digest);
-    put_long_text(writer, "bytes of a schema", &schema.text, SCHEMA_BYTES_MAX)?;
-    put_long_text(writer, "bytes of schema metadata and rules", &schema.details, SCHEMA_DETAILS_BYTES_MAX)?;
+    put_long_text(writer, "schema", &schema.text, SCHEMA_BYTES_MAX)?;
+    put_long_text(
+        writer,
+        "text of the schema's metadata and rules",
+        &schema.details,
+        SCHEMA_DETAILS_BYTES_MAX,
+    )?;
     at_most("references of a schema", schema.references.len(), SCHEMA_REFERENCES_MAX)?;
     put_count(writer, schema.references.len());
     for reference in &schema.references {
@@ -25,8 +30,8 @@ pub(super) fn put_schema(writer: &mut Writer, schema: &Schema) -> Result<(), Pay
 pub(super) fn get_schema(reader: &mut Reader<'_>) -> Result<Schema, PayloadError> {
     let language = reader.text(TEXT_BYTES_MAX)?;
     let digest = reader.array()?;
-    let text = get_long_text(reader, "bytes of a schema", SCHEMA_BYTES_MAX)?;
-    let details = get_long_text(reader, "bytes of schema metadata and rules", SCHEMA_DETAILS_BYTES_MAX)?;
+    let text = get_long_text(reader, "schema", SCHEMA_BYTES_MAX)?;
+    let details = get_long_text(reader, "text of the schema's metadata and rules", SCHEMA_DETAILS_BYTES_MAX)?;
     let count = reader.count(SCHEMA_REFERENCES_MAX, REFERENCE_BYTES_MIN)?;
     let mut references = Vec::with_capacity(count);
     for _ in 0..count {
@@ -45,7 +50,7 @@ fn put_long_text(
     text: &str,
     bytes_max: usize,
 ) -> Result<(), PayloadError> {
-    at_most(what, text.len(), bytes_max)?;
+    super::no_longer(what, text.len(), bytes_max)?;
     put_count(writer, text.len());
     writer.bytes(text.as_bytes());
     Ok(())
@@ -57,7 +62,7 @@ fn get_long_text(
     bytes_max: usize,
 ) -> Result<String, PayloadError> {
     let size = usize::try_from(reader.u32()?).unwrap_or(usize::MAX);
-    at_most(what, size, bytes_max)?;
+    super::no_longer(what, size, bytes_max)?;
     let text = core::str::from_utf8(reader.bytes(size)?).map_err(|_| CursorError::Text)?;
     Ok(text.into())
 }

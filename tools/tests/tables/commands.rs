@@ -130,7 +130,7 @@ fn a_lock_in_a_misspelt_table_is_an_error() {
 #[test]
 fn health_warns_while_a_table_is_nearly_full() {
     let broker = Broker::start();
-    let warns = || broker.text(&words("cluster health"), b"").contains("the table kv has used over 90 %");
+    let warns = || broker.text(&words("cluster health"), b"").contains("the table `kv` has used over 90 %");
     broker.ok(&words("table create kv --quota 2KiB"), b"");
     broker.ok(&words("table put kv a"), &[b'x'; 1800]);
     assert!(warns());

@@ -51,12 +51,16 @@ pub(super) fn check_name(what: &str, name: &str) -> Result<(), GroupError> {
     Ok(())
 }
 
-/// Checks that a name, if present, is neither empty nor too long.
-pub(super) fn check_optional_name(what: &str, name: Option<&String>) -> Result<(), GroupError> {
+/// Checks that a name, if present, is neither empty nor too long. `config` is the consumer config that sets it.
+pub(super) fn check_optional_name(what: &str, config: &str, name: Option<&String>) -> Result<(), GroupError> {
     match name {
-        Some(name) if name.is_empty() => {
-            Err(GroupError::InvalidRequest(format!("the {what} is empty").into()))
-        }
+        Some(name) if name.is_empty() => Err(GroupError::InvalidRequest(
+            format!(
+                "the {what} is empty: give the consumer's {config} a \
+             value, or remove that config"
+            )
+            .into(),
+        )),
         Some(name) => check_name(what, name),
         None => Ok(()),
     }
@@ -65,7 +69,11 @@ pub(super) fn check_optional_name(what: &str, name: Option<&String>) -> Result<(
 /// Checks the length of a member id, which may be empty.
 pub(super) fn check_member_id(id: &str) -> Result<(), GroupError> {
     if id.len() > MEMBER_ID_BYTES_MAX {
-        return Err(GroupError::InvalidRequest("a member id is longer than 1061 bytes".into()));
+        return Err(GroupError::InvalidRequest(
+            "the client sent a member id that is too long (over 1061 \
+         bytes). This is a bug in the client library: upgrade it"
+                .into(),
+        ));
     }
     Ok(())
 }

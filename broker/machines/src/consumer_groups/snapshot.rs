@@ -12,7 +12,6 @@
 use super::Groups;
 use super::record::{GroupRecord, OffsetValue, PendingKey};
 use crate::machine::{KeyValue, StatePart};
-use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::ops::Bound::{Excluded, Included, Unbounded};
@@ -141,7 +140,7 @@ impl Groups {
     pub(super) fn load_snapshot_part(&mut self, part: &[u8]) -> Result<u64, String> {
         let mut reader = Reader::new(part);
         let mut records = 0;
-        let failed = |error: CursorError| format!("the group coordinator's snapshot is corrupt: {error}");
+        let failed = |error: CursorError| crate::fields::unreadable(format_args!("in the snapshot, {error}"));
         while reader.remaining() > 0 {
             match reader.u8().map_err(failed)? {
                 OFFSETS => {
@@ -162,9 +161,10 @@ impl Groups {
                     self.load_encoded(key, Some(value))?;
                 }
                 found => {
-                    return Err(format!(
-                        "the group coordinator's snapshot has an item of unknown kind {found}"
-                    ));
+                    return Err(crate::fields::unreadable(format_args!(
+                        "snapshot item of unknown kind \
+                     {found}"
+                    )));
                 }
             }
         }

@@ -44,7 +44,7 @@ pub(super) fn check(request: &GroupRequest, config: &GroupsConfig) -> Result<(),
 fn check_join(join: &JoinGroup, config: &GroupsConfig) -> Result<(), GroupError> {
     check_group(&join.group)?;
     check_member_id(&join.member_id)?;
-    check_optional_name("group instance id", join.instance_id.as_ref())?;
+    check_optional_name("group instance id", "group.instance.id", join.instance_id.as_ref())?;
     check_name("client id", &join.client_id)?;
     check_name("client host", &join.client_host)?;
     check_name("protocol type", &join.protocol_type)?;
@@ -99,10 +99,10 @@ fn check_commit(commit: &OffsetCommit) -> Result<(), GroupError> {
 
 fn check_consumer(beat: &ConsumerHeartbeat) -> Result<(), GroupError> {
     check_group(&beat.group)
-        .map_err(|_| GroupError::InvalidRequest("the group id is empty or too long".into()))?;
+        .map_err(|_| GroupError::InvalidRequest("the group id must have 1 to 1024 bytes".into()))?;
     check_member_id(&beat.member_id)?;
-    check_optional_name("group instance id", beat.instance_id.as_ref())?;
-    check_optional_name("rack id", beat.rack_id.as_ref())?;
+    check_optional_name("group instance id", "group.instance.id", beat.instance_id.as_ref())?;
+    check_optional_name("rack id", "client.rack", beat.rack_id.as_ref())?;
     check_name("client id", &beat.client_id)?;
     check_name("client host", &beat.client_host)?;
     check_subscription(beat)?;
@@ -117,7 +117,11 @@ fn check_consumer(beat: &ConsumerHeartbeat) -> Result<(), GroupError> {
                 an instance id"
                 .into(),
         )),
-        epoch if epoch < -2 => Err(GroupError::InvalidRequest("the member epoch is less than -2".into())),
+        epoch if epoch < -2 => Err(GroupError::InvalidRequest(
+            "the client sent an invalid member epoch \
+         (less than -2). This is a bug in the client library: upgrade it"
+                .into(),
+        )),
         _ => Ok(()),
     }
 }
@@ -146,12 +150,17 @@ fn check_subscription(beat: &ConsumerHeartbeat) -> Result<(), GroupError> {
         return Err(GroupError::InvalidRequest("a member subscribes to more than 2000 topics".into()));
     }
     if owned.clone().count() > ASSIGNED_TOPICS_MAX {
-        return Err(GroupError::InvalidRequest("a member owns partitions of more than 12000 topics".into()));
+        return Err(GroupError::InvalidRequest(
+            "the client claims partitions of more than 12000 topics, \
+         which is more than a consumer can subscribe to. Restart the consumer, and upgrade its client \
+         library if this repeats"
+                .into(),
+        ));
     }
     if owned.clone().any(|(_, partitions)| partitions.len() > ASSIGNED_PARTITIONS_MAX) {
         return Err(GroupError::InvalidRequest(
-            "a member claims to own more partitions of one topic than any \
-            topic can have"
+            "the client claims more than 200000 partitions of one topic, which no topic can have. This is \
+             a bug in the client library: upgrade it"
                 .into(),
         ));
     }

@@ -165,7 +165,8 @@ impl Region {
     fn check_size(&self, bytes_before: u64, out: &ReplyWriter) -> Result<(), Failure> {
         let bytes = self.db.store.bytes();
         Err(Failure::from(if out.has_overflowed() {
-            "ERR nothing was changed, because the reply would exceed 64 MiB. Read a smaller range, or use the SCAN commands"
+            "ERR the command failed without effect, because the reply would exceed 64 MiB. Read a smaller \
+             range, or use the SCAN commands"
         } else if bytes > bytes_before && bytes > self.quota_bytes {
             "OOM command not allowed, because the table would exceed its quota. Delete keys, or raise the topic config \
              raftline.table.quota.bytes"

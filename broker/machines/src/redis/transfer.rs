@@ -130,11 +130,12 @@ impl Region {
         summary.slots = Some(slots).filter(|_| is_verified == Some(true));
         if summary.cursor.is_none() && summary.slots.is_none() {
             let cause = match is_verified {
-                Some(_) => "the copied data differed from the source region",
-                None => "the source region no longer has the changes that were made during the copy",
+                Some(_) => "the copy did not match the original",
+                None => "the copy could not catch up with recent changes",
             };
             self.db.notice = Some(alloc::format!(
-                "the split of a Redis table region is copying its keys again from the start, because {cause}"
+                "splitting a Redis table's partition: copying its keys again from the start, because \
+                 {cause}. No data is lost, and no action is needed unless this repeats"
             ));
         }
         Some(())

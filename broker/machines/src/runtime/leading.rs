@@ -82,13 +82,16 @@ impl<M: Machine> Runtime<M> {
             ),
             Err(ProduceError::Busy) => (
                 Abort::Rejected,
-                "too many writes are queued, or the partition's leadership is moving to \
-                    another broker"
+                "the partition is temporarily busy with queued writes or a leader change. No action is \
+                 needed unless this persists"
                     .into(),
             ),
             Err(ProduceError::TooLarge { batch_bytes, bytes_max }) => (
                 Abort::Rejected,
-                format!("a batch of {batch_bytes} bytes exceeds the topic's limit of {bytes_max} bytes"),
+                format!(
+                    "a batch of {batch_bytes} bytes exceeds the topic's limit of {bytes_max} bytes. \
+                 Retrying the same request will not help: raise the topic's max.message.bytes"
+                ),
             ),
             Err(ProduceError::NotLeader { .. } | ProduceError::Stopping) => {
                 return self.step_down(now, Abort::Rejected, actions);

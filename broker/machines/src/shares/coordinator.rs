@@ -224,7 +224,9 @@ impl Machine for ShareCoordinator {
             Some(operation) => context.perform(operation, may_create),
             None => Err(Failure::new(
                 Code::UnsupportedVersion,
-                "the share coordinator's version of Raftline does not support this request",
+                "the broker that coordinates this share group runs an older Raftline that does not \
+                 support this request. Upgrade all brokers to the same version; `raftline cluster nodes` \
+                 shows their versions",
             )),
         });
         match (answer, &mut self.leader) {

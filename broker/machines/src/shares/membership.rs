@@ -93,7 +93,8 @@ impl Context<'_> {
             return Ok(Membership { member_epoch, ..Membership::default() });
         }
         if member_epoch > epoch {
-            let why = "the member's epoch is higher than the group's epoch: join the share group again";
+            let why = "the consumer's membership does not match the share group's state, so it must join \
+             the share group again. Kafka clients do this automatically";
             return Err(Failure::new(Code::FencedMemberEpoch, why));
         }
         if before.is_none() && self.store.members(self.group).count() >= MEMBERS_MAX {
@@ -197,15 +198,24 @@ impl Context<'_> {
 
 fn check(heartbeat: &Heartbeat) -> Result<(), Failure> {
     let topics = heartbeat.subscription.as_ref().map_or(&[][..], |subscription| &subscription.topics);
-    let mut names = topics.iter().chain([&heartbeat.member_id]).chain(&heartbeat.rack);
-    let why = if names.any(|name| name.is_empty() || name.len() > NAME_BYTES_MAX) {
-        format!("a member id, rack or topic name must have from 1 to {NAME_BYTES_MAX} bytes")
+    let is_invalid = |name: &str| name.is_empty() || name.len() > NAME_BYTES_MAX;
+    let why = if topics.iter().any(|topic| is_invalid(topic)) {
+        format!("each subscribed topic name must have from 1 to {NAME_BYTES_MAX} bytes")
+    } else if is_invalid(&heartbeat.member_id) {
+        format!("the member id must have from 1 to {NAME_BYTES_MAX} bytes")
+    } else if heartbeat.rack.as_deref().is_some_and(is_invalid) {
+        format!(
+            "the rack must have from 1 to {NAME_BYTES_MAX} bytes: correct or remove the consumer's \
+         client.rack"
+        )
     } else if topics.len() > SUBSCRIPTION_TOPICS_MAX {
         format!("a member may subscribe to at most {SUBSCRIPTION_TOPICS_MAX} topics")
     } else if heartbeat.member_epoch == JOIN && topics.is_empty() {
         "the first heartbeat must name the topics to consume".into()
     } else if heartbeat.member_epoch < LEAVE {
-        "the member epoch must be at least -1".into()
+        "the client sent an invalid member epoch (less than -1). This is a bug in the client library: \
+         upgrade it"
+            .into()
     } else {
         return Ok(());
     };

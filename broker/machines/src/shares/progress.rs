@@ -57,12 +57,14 @@ impl Context<'_> {
                     None => "the share group's offsets for this partition were deleted",
                     Some(0) => "the share group's offsets for this partition were reset",
                     Some(owner) if owner == head.owner => {
-                        "the share coordinator missed an update of the group's progress in this partition"
+                        "the partition's leader must reload the share group's progress"
                     }
-                    Some(_) => {
-                        "delivery from this partition was restarted, usually because its leader changed"
-                    }
+                    Some(_) => "the partition's leader changed or reloaded the share group's progress",
                 };
+                let why = alloc::format!(
+                    "the request was not saved, because {why}. Keep consuming; the records may be \
+                     delivered again"
+                );
                 Err(Failure::new(Code::FencedStateEpoch, why))
             }
         }

@@ -102,10 +102,7 @@ impl TableRecord {
 
     pub(super) fn decode(record: &Record<'_>) -> Result<Self, String> {
         decode(record).map(Self).ok_or_else(|| {
-            format!(
-                "the record at offset {} has a format that this version of Raftline cannot read",
-                record.offset
-            )
+            crate::fields::unreadable(format_args!("cannot read the record at offset {}", record.offset))
         })
     }
 }

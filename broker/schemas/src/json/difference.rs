@@ -288,7 +288,7 @@ fn combined(
     if parts.len() < now_parts.len() && new == Criterion::All {
         found.push(comparison.incompatibility(
             "PRODUCT_TYPE_EXTENDED",
-            "the reader's allOf requires a value to match more subschemas than the writer does",
+            "the reader's allOf adds conditions that the writer's data may not meet",
         ));
     } else if parts.len() > now_parts.len() && old != Criterion::All {
         found.push(comparison.incompatibility(
@@ -307,8 +307,11 @@ fn combined(
         fits.push(with);
     }
     if maximum_matching(&fits, now_parts.len(), comparison)? < parts.len().min(now_parts.len()) {
-        let about = "one of the writer's subschemas (in allOf, anyOf or oneOf) has no compatible \
-            counterpart in the reader";
+        let about = format!(
+            "a subschema in the writer's {} has no compatible counterpart in the \
+         reader",
+            criterion_name(old)
+        );
         found.push(comparison.incompatibility("COMBINED_TYPE_SUBSCHEMAS_CHANGED", about));
     }
     Ok(found)

@@ -104,8 +104,14 @@ impl NameSize {
         let bytes = self.bytes + usize::from(self.bytes > 0) + name.len();
         let parts = self.parts + name.split_terminator('.').count();
         if bytes > NAME_BYTES_MAX || parts > NAME_PARTS_MAX {
+            let (max, unit) = if bytes > NAME_BYTES_MAX {
+                (NAME_BYTES_MAX, "bytes")
+            } else {
+                (NAME_PARTS_MAX, "dot-separated parts")
+            };
             return Err(SchemaError::Invalid(format!(
-                "the full name of `{name:.40}` has more than {NAME_BYTES_MAX} bytes or {NAME_PARTS_MAX} parts"
+                "the full name of `{name:.40}`, including its package and enclosing messages, has more \
+                 than {max} {unit}. Use shorter names or less nesting"
             )));
         }
         Ok(Self { bytes, parts })

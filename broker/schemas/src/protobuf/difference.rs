@@ -54,6 +54,14 @@ impl Rules for ProtobufDifference<'_> {
     }
 }
 
+const fn label_name(label: Cardinality) -> &'static str {
+    match label {
+        Cardinality::Optional => "optional",
+        Cardinality::Required => "required",
+        Cardinality::Repeated => "repeated",
+    }
+}
+
 impl ProtobufDifference<'_> {
     fn field(
         &self,
@@ -96,11 +104,18 @@ impl ProtobufDifference<'_> {
                 )])
             }
             (FieldType::Scalar(kind), FieldType::Scalar(_)) => {
-                let is_relabelled = old_label.is_some() && new_label.is_some() && old_label != new_label;
-                if is_relabelled && *kind != ScalarKind::Text {
+                if let (Some(old), Some(new)) = (old_label, new_label)
+                    && old != new
+                    && *kind != ScalarKind::Text
+                {
                     return Ok(vec![comparison.incompatibility(
                         "FIELD_NUMERIC_LABEL_CHANGED",
-                        "the field's label (optional, required or repeated) changed",
+                        format!(
+                            "the writer's field is {}, but the reader's is \
+                     {}",
+                            label_name(old),
+                            label_name(new)
+                        ),
                     )]);
                 }
                 Ok(Vec::new())

@@ -131,7 +131,11 @@ fn syntax_error(error: protox::Error) -> SchemaError {
 }
 
 impl From<DecodeError> for SchemaError {
-    fn from(error: DecodeError) -> Self {
-        Self::Invalid(format!("the schema is neither a .proto file nor a valid descriptor: {error}"))
+    fn from(_: DecodeError) -> Self {
+        Self::Invalid(
+            "the schema is neither a .proto file nor a valid descriptor. Send the text of the \
+         .proto file, or a base64-encoded FileDescriptorProto"
+                .to_owned(),
+        )
     }
 }

@@ -68,7 +68,10 @@ impl Admission {
         if permit.count((Arc::clone(&client.listener), LIMIT, client.ip()), max) {
             Some(permit)
         } else {
-            self.refuse_connection(client, LIMIT)
+            self.refuse_connection(
+                client,
+                &format!("{LIMIT} (limit {max}, see --max-connections-per-address)"),
+            )
         }
     }
 

@@ -254,13 +254,18 @@ impl Admission {
         operation: Operation,
         resource: Resource<'_>,
     ) -> Result<(), Denial> {
-        let more =
-            if can_erase_audit(operation, resource) { " together with `alter` on the cluster" } else { "" };
-        let why = format!(
-            "{} lacks the permission `{operation}` on {resource}{more}: an administrator can grant it with \
-             `raftline acl create`",
-            request.principal
-        );
+        let principal = &request.principal;
+        let why = if can_erase_audit(operation, resource) {
+            format!(
+                "{principal} needs two permissions, and lacks at least one: `{operation}` on {resource}, \
+                 and `alter` on the cluster. An administrator can grant them with `raftline acl create`"
+            )
+        } else {
+            format!(
+                "{principal} lacks the permission `{operation}` on {resource}: an administrator can grant \
+                 it with `raftline acl create`"
+            )
+        };
         self.record_denial(request, (operation.name(), &resource.to_string()), why)
     }
 

@@ -150,7 +150,10 @@ impl ValidationPool {
             drop(slot);
             drop(sender.send(done));
         }))
-        .inspect_err(|error| tracing::debug!(%error, "failed to start a validation thread"))
+        .inspect_err(|error| {
+            tracing::debug!(%error, "a request failed, because the broker cannot start a \
+         thread to check its record batches. Check the limits on threads and memory")
+        })
         .ok()?;
         result.await.ok()
     }

@@ -123,10 +123,14 @@ impl Cluster {
         if is_own || matches!(directories.trim(), "" | "*") {
             return Ok(());
         }
-        let text = format!(
-            "cordoned.log.dirs must be *, empty, or the log.dirs path of broker {node}. A path is \
-             accepted only if the request is sent directly to broker {node}"
-        );
+        let text = if node == self.identity.node() {
+            format!("cordoned.log.dirs must be *, empty, or the log.dirs path of broker {node}")
+        } else {
+            format!(
+                "cordoned.log.dirs cannot be set to a path through another broker. Use * instead: it has \
+                 the same effect, because broker {node} has only one log directory"
+            )
+        };
         Err(refused(Reason::InvalidConfig, text))
     }
 

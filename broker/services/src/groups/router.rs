@@ -172,7 +172,13 @@ impl GroupRouter {
                     Some(Err(NoAnswer::OutcomeUnknown(status))) => Some(status),
                     _ => None,
                 };
-                tracing::debug!(broker = %node, ?status, "the group's coordinator did not answer");
+                let why = status.as_ref().map_or("the broker is down", |status| status.message());
+                tracing::debug!(
+                    broker = %node,
+                    group = %DisplayName(group),
+                    why,
+                    "the group's coordinator did not answer, so a request may or may not have taken effect"
+                );
                 let text = format!(
                     "broker {node}, the coordinator of group `{}`, did not answer, so the request may or \
                      may not have taken effect: check the group's state, then try again",
@@ -224,7 +230,12 @@ impl GroupRouter {
                 failed => {
                     self.forwarder.forget(node);
                     let status = failed.and_then(Result::err);
-                    tracing::debug!(broker = %node, ?status, "a broker did not list its groups");
+                    let why = status.as_ref().map_or("the broker is down", |status| status.message());
+                    tracing::debug!(
+                        broker = %node,
+                        why,
+                        "a broker did not list its consumer groups, so the list may be incomplete"
+                    );
                 }
             }
         }

@@ -73,8 +73,15 @@ impl Inspection {
         for (node, report) in reports {
             match &report {
                 _ if !outlook.is_up(node) => problems.insert(0, format!("broker {node} is down")),
+                Err(why) if why == crate::inquiry::OTHER_VERSION => warnings.push(format!(
+                    "the status of broker {node} cannot be shown, because it runs a different version of \
+                     Raftline than the broker that serves this page. This is normal during an upgrade"
+                )),
                 Err(why) => {
-                    warnings.push(format!("broker {node} is up, but did not report its status: {why}"))
+                    warnings.push(format!(
+                        "broker {node} sends heartbeats, but did not report its status: \
+                     {why}"
+                    ));
                 }
                 Ok(report) => {
                     for (list, field) in [(&mut problems, "problems"), (&mut warnings, "warnings")] {
@@ -116,12 +123,26 @@ impl Inspection {
                 disk.free_bytes < self.reserve_bytes + self.reserve_bytes / 2,
                 "its disk is nearly full, so it rejects new records or will soon do so",
             ),
-            (self.view.condition(self.identity.node()).slow, "its disk is slow"),
-            (!self.view.closed().is_empty(), "some of its replicas are offline after a storage error"),
-            (self.view.is_clock_doubted(), "its clock is unreliable, so time-based retention is paused"),
+            (
+                self.view.condition(self.identity.node()).slow,
+                "its disk is slow: fsync has taken longer \
+             than normal for several seconds. Check the disk's load and health",
+            ),
+            (
+                !self.view.closed().is_empty(),
+                "some of its replicas are offline after a storage error. Run \
+             `raftline cluster health` to list them, and check the disk",
+            ),
+            (
+                self.view.is_clock_doubted(),
+                "its clock jumped or differs from the other brokers' clocks, \
+             so time-based retention is paused. Correct the clock, and if retention stays paused, run \
+             `raftline cluster trust-clock`",
+            ),
             (
                 self.view.alarms().count > 0,
-                "it has raised an alarm, because an internal consistency check failed: see its log",
+                "it detected a bug or corrupt data. Look for errors in its log, and report them with \
+                 `raftline debug bundle`",
             ),
             (self.view.was_short_of_descriptors(now, TROUBLE_KEPT), "it ran out of file descriptors"),
             (

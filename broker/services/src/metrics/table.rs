@@ -43,7 +43,8 @@ pub(crate) const METRICS: [MetricKey; 110] = [
         "raftline_coordinator_leader",
         Gauge,
         &[],
-        "1 on the controller, else 0. The sum over a healthy cluster is 1.",
+        "1 if this broker is the controller (the leader of the cluster's metadata), else 0. A healthy \
+         cluster has one.",
     ),
     key("raftline_ready", Gauge, &[], "1 if /health/ready reports that the broker is ready, else 0."),
     key(
@@ -167,9 +168,8 @@ pub(crate) const METRICS: [MetricKey; 110] = [
         "raftline_topic_end_to_end_latency_seconds",
         Histogram,
         &["topic"],
-        "Time from the arrival of a produced batch until a consumer first fetches it from this broker. The \
-         value is approximate while a partition has more than 16 unread batches, because several batches \
-         then share one recorded arrival time.",
+        "Time from the arrival of a produced batch until a consumer first fetches it from this broker. \
+         Approximate when consumers are more than 16 batches behind.",
     ),
     key(
         "raftline_topic_size_bytes",
@@ -210,10 +210,10 @@ pub(crate) const METRICS: [MetricKey; 110] = [
         "raftline_memory_budget_used_bytes",
         Gauge,
         &["budget"],
-        "Memory in use, by purpose. Each purpose has its own limit, called a budget. produce: batches \
-         waiting to be replicated. kafka_frames, grpc_messages, grpc_read_ahead and http_bodies: incoming \
-         requests. inboxes: queues of the partition threads. peers: data for other brokers. reads: data for \
-         consumers. redis_commands and redis_replies: large Redis commands, and replies that clients have not read. One batch can count in several budgets.",
+        "Memory in use, by purpose (the label `budget`). The purposes are batches awaiting replication \
+         (produce), data for consumers (reads) or other brokers (peers), internal queues (inboxes), \
+         incoming requests (kafka_frames, grpc_messages, grpc_read_ahead, http_bodies, redis_commands) \
+         and unread Redis replies (redis_replies). One batch can count in several.",
     ),
     key(
         "raftline_memory_budget_max_bytes",
@@ -253,8 +253,8 @@ pub(crate) const METRICS: [MetricKey; 110] = [
         "raftline_partition_refusals",
         Counter,
         &["reason"],
-        "Produce, fetch and delete-records requests that partitions on this broker rejected. The reason \
-         not_leader is common after a leader change, and clients retry automatically. The reason \
+        "Produce, fetch and delete-records requests that partitions on this broker rejected. The label \
+         `reason` gives the cause. Its value not_leader is normal after a leader change, and \
          outcome_unknown means that the request may still have succeeded.",
     ),
     key("raftline_connections", Gauge, &["door"], "Open connections, by API."),
@@ -263,8 +263,8 @@ pub(crate) const METRICS: [MetricKey; 110] = [
         "raftline_connections_refused",
         Counter,
         &["door"],
-        "Connections that the broker could not accept immediately, because it had reached its connection \
-         limit or file descriptor limit.",
+        "Times that the broker could not take a new connection, because it had reached its connection \
+         limit or file descriptor limit. The client had to wait or reconnect.",
     ),
     key(
         "raftline_shard_turn_duration_seconds",
@@ -344,9 +344,9 @@ pub(crate) const METRICS: [MetricKey; 110] = [
         "raftline_alarms",
         Counter,
         &["kind"],
-        "Failed internal consistency checks. A failure indicates a bug, or bad data from another broker or \
-         the disk. Each failure is logged. The label `kind` is offset_gap, raft, record_ignored or \
-         unexpected.",
+        "Failed internal consistency checks. Each is logged, and indicates a bug or corrupt data. The \
+         label `kind` is offset_gap (a log's offsets are not consecutive), raft (a Raft rule was \
+         violated), record_ignored (an invalid metadata record was skipped) or unexpected (any other check).",
     ),
     key(
         "raftline_messages_dropped",
@@ -433,8 +433,8 @@ pub(crate) const METRICS: [MetricKey; 110] = [
         Gauge,
         &["group"],
         "Consumer lag of a group in records, summed over the partitions where it has a committed offset. \
-         Omitted while one of those partitions has no leader. Groups over the --metrics-series-max limit are \
-         summed under the name (others). That sum is omitted if it would cover more than 1,000 groups.",
+         Missing while one of them has no leader. Groups beyond --metrics-series-max are summed as \
+         group=(others), unless there are over 1,000 of them.",
     ),
     key("raftline_schemas", Gauge, &[], "Number of schemas in the schema registry."),
     key(

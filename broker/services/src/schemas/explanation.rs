@@ -12,8 +12,16 @@ pub(super) enum Reader {
 /// Formats an incompatibility with the keys that Confluent's registry uses.
 pub(super) fn explain(found: &Incompatibility, reader: Reader, language: Language) -> String {
     let Incompatibility { code, path, detail } = found;
+    if *code == "UNRESOLVED_SCHEMA" {
+        // The detail names the side that cannot be resolved.
+        let side = if (detail == "reader") == matches!(reader, Reader::NewSchema) { "new" } else { "old" };
+        return format!(
+            "{{errorType:'{code}', description:'Compatibility cannot be checked: the {side} schema was \
+             accepted without validation, and its types cannot be resolved. To register the new version, \
+             set the subject's compatibility to NONE'}}"
+        );
+    }
     let outcome = match reader {
-        _ if *code == "UNRESOLVED_SCHEMA" => "Compatibility cannot be checked",
         Reader::NewSchema => "The new schema (reader) cannot read data written with the old schema (writer)",
         Reader::OldSchema => "The old schema (reader) cannot read data written with the new schema (writer)",
     };
@@ -23,7 +31,10 @@ pub(super) fn explain(found: &Incompatibility, reader: Reader, language: Languag
         Language::Avro | Language::Json => format!(" at {path}"),
     };
     let cause = cause(code, detail);
-    format!("{{errorType:'{code}', description:'{outcome}{place}: {cause}', additionalInfo:'{detail}'}}")
+    // Avro keeps Confluent's three keys. The other languages omit a detail that would only repeat the cause.
+    let is_repeated = cause == *detail && !matches!(language, Language::Avro);
+    let info = if is_repeated { String::new() } else { format!(", additionalInfo:'{detail}'") };
+    format!("{{errorType:'{code}', description:'{outcome}{place}: {cause}'{info}}}")
 }
 
 /// Turns a path such as `/Order/1` into "field number 1 of message Order".
@@ -31,9 +42,9 @@ fn protobuf_place(path: &str) -> String {
     let parts: Vec<&str> = path.split('/').skip(1).collect();
     let Some(at) = parts.iter().position(|part| part.parse::<u32>().is_ok()) else { return parts.join(".") };
     let field = format!("field number {} of message {}", parts[at], parts[..at].join("."));
-    match parts[at + 1..].join("/").as_str() {
+    match parts[at + 1..].join(".").as_str() {
         "" => field,
-        inner => format!("{field} (in its imported type, at /{inner})"),
+        inner => format!("field {inner} of the imported type used by {field}"),
     }
 }
 
@@ -108,7 +119,7 @@ mod tests {
         assert_eq!(protobuf_place("/Order/Line"), "Order.Line");
         assert_eq!(
             protobuf_place("/Order/1/2"),
-            "field number 1 of message Order (in its imported type, at /2)"
+            "field 2 of the imported type used by field number 1 of message Order"
         );
     }
 

@@ -75,10 +75,11 @@ impl SchemaRegistry {
                 Ok(ControllerReply::SchemaRegistered(id)) => {
                     return Ok(RegisteredSchema { subject, version, id, schema: kept });
                 }
-                Ok(other) => {
-                    return Err(SchemaRefusal::Failed(format!(
-                        "unexpected reply from the controller: {other:?}"
-                    )));
+                Ok(_) => {
+                    let why = "internal error: the controller sent an unexpected reply, so the schema may or \
+                        may not be registered. Registering it again is safe. If this repeats, report it with \
+                        `raftline debug bundle`";
+                    return Err(SchemaRefusal::Failed(why.to_owned()));
                 }
                 // The subject changed concurrently, or the schema may already be registered. Check again.
                 Err(refused) if matches!(refused.reason, Reason::SchemasChanged | Reason::OutcomeUnknown) => {
@@ -197,10 +198,11 @@ fn plan_registration(
     let live = live(schemas, subject);
     let last = find(schemas, subject, WhichVersion::Latest, Deleted::Excluded).ok();
     let is_copied = wanted.id.is_some();
-    let copied = [wanted.id.map(|id| id.0), wanted.version];
-    if let Some(number) = copied.into_iter().flatten().find(|number| *number > IMPORTED_NUMBER_MAX) {
+    for (what, number) in [("id", wanted.id.map(|id| id.0)), ("version", wanted.version)] {
+        let Some(number) = number.filter(|number| *number > IMPORTED_NUMBER_MAX) else { continue };
         let why = format!(
-            "{number} is too large: the ids and versions of imported schemas are at most {IMPORTED_NUMBER_MAX}"
+            "the {what} {number} is too large: an imported schema's {what} is at most \
+         {IMPORTED_NUMBER_MAX}"
         );
         return Err(SchemaRefusal::InvalidSchema(why));
     }

@@ -268,8 +268,8 @@ impl SchemaRegistry {
                 scopes(name).contains(&scope) && subject.versions.values().any(|version| !version.is_deleted)
             });
             if is_there {
-                let why = "cannot switch to IMPORT mode because there are subjects already: delete them, \
-                     import into a separate schema context, or force the change";
+                let why = "cannot switch to IMPORT mode because there are subjects already: delete them \
+                 first, or switch anyway with --force (force=true in the REST API)";
                 return Err(SchemaRefusal::NotPermitted(why.to_owned()));
             }
         }

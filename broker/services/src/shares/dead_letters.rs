@@ -62,7 +62,8 @@ impl ShareGroups {
                 }
                 Ok(_) | Err(_) => {
                     return Err(format!(
-                        "the original records cannot be read from topic {} at the moment",
+                        "the original records cannot be read from topic {} at the moment. If this \
+                     persists, check that topic's partitions with `raftline cluster health`",
                         handle.topic
                     ));
                 }

@@ -123,7 +123,8 @@ impl ShareGroups {
         if queues.len() >= SHARE_QUEUES_MAX {
             let why = format!(
                 "this broker has reached its limit of {SHARE_QUEUES_MAX} share-partitions (one for each \
-                 partition that each share group reads)"
+                 partition that each share group reads). The limit is fixed: delete unused share groups, \
+                 or spread the partitions over more brokers"
             );
             drop(queues);
             self.warn(group, &why);

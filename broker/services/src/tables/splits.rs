@@ -134,7 +134,8 @@ impl Tables {
                 let answer = self.regions.ask(group, request, None, Duration::ZERO).await;
                 answer.map(|outcome| SplitStep::after(split, outcome)).map_err(|error| {
                     let asked = self.regions.view.name_of(group);
-                    format!("the request to {asked} failed with {}", error.as_str_name())
+                    let cause = error.as_str_name().to_lowercase().replace('_', " ");
+                    format!("partition {asked} did not confirm a step of the split ({cause})")
                 })
             };
             let next = match step {
@@ -163,8 +164,8 @@ impl Tables {
                         partition,
                         slot,
                         why,
-                        "the split of a Redis table region at hash slot {slot} is delayed, because a \
-                         request failed: retrying automatically"
+                        "splitting a Redis table's partition at hash slot {slot} is delayed. The broker \
+                     retries automatically, so no action is needed unless this persists"
                     );
                 }
                 SplitStep::Wait

@@ -99,10 +99,13 @@ impl Acl {
                 .into());
         }
         let none = |what: &str, code: i32| {
-            format!(
-                "an ACL needs a specific {what}, but code {code} is unknown \
-             or is valid only in filters"
-            )
+            let choices = if what == "pattern type" { " (LITERAL or PREFIXED)" } else { "" };
+            let cause = match (what, code) {
+                (_, 1) => "ANY is valid only in filters".into(),
+                ("pattern type", 2) => "MATCH is valid only in filters".into(),
+                _ => format!("code {code} is unknown"),
+            };
+            format!("an ACL needs a specific {what}{choices}: {cause}")
         };
         let pattern = ResourcePattern {
             resource_type: ResourceType::from_code(resource_type)

@@ -168,11 +168,17 @@ impl GroupError {
     #[must_use]
     pub fn message(&self) -> &str {
         match self {
-            Self::UnknownServerError => "the group's assignment is too large to be stored",
+            Self::UnknownServerError => {
+                "the group's partition assignment exceeds the limit of 4 MiB. \
+             Subscribe to fewer partitions, or split the consumers into several groups"
+            }
             Self::UnknownTopicOrPartition => "the topic or partition does not exist",
             Self::OffsetMetadataTooLarge => "the offset's metadata is longer than offset.metadata.max.bytes",
             Self::CoordinatorLoadInProgress => "the coordinator is temporarily unavailable; try again",
-            Self::CoordinatorNotAvailable => "the commit timed out and may or may not take effect; try again",
+            Self::CoordinatorNotAvailable => {
+                "the coordinator timed out while saving the change, so the \
+             request may or may not take effect; try again"
+            }
             Self::NotCoordinator => {
                 "this broker is not the group's coordinator; find the coordinator and try again"
             }
@@ -182,19 +188,30 @@ impl GroupError {
             Self::InconsistentGroupProtocol => {
                 "the member's protocol type or protocols do not match those of the group"
             }
-            Self::InvalidGroupId => "the group id is empty or too long",
+            Self::InvalidGroupId => "the group id must have 1 to 1024 bytes: check the consumer's group.id",
             Self::UnknownMemberId => "the group has no such member; rejoin the group",
             Self::InvalidSessionTimeout => "the session timeout is outside the range that the broker allows",
             Self::RebalanceInProgress => "the group is rebalancing; rejoin the group",
-            Self::InvalidCommitOffsetSize => "the group or its coordinator has too many committed offsets",
+            Self::InvalidCommitOffsetSize => {
+                "the offsets were not committed, because a limit was \
+             reached: 100,000 offsets per group, or 20,000 groups or 200,000 offsets in open transactions \
+             per coordinator. Delete unused offsets or groups"
+            }
             Self::InvalidRequest(reason) => reason,
             Self::InvalidTxnState => "the producer has no open transaction that includes the group's offsets",
             Self::NonEmptyGroup => "the group has members",
-            Self::GroupIdNotFound => "the group does not exist, or uses a different group protocol",
+            Self::GroupIdNotFound => {
+                "the group does not exist, or this request is for the wrong \
+             group.protocol (classic or consumer). `raftline group list` shows which groups exist"
+            }
             Self::MemberIdRequired { .. } => {
                 "a member id is required; join again with the id in this response"
             }
-            Self::GroupMaxSizeReached => "the group or its coordinator has reached a size limit",
+            Self::GroupMaxSizeReached => {
+                "the consumer cannot join, usually because the group is full: \
+             raise the brokers' --group-max-size. Otherwise a fixed limit was reached: 4 MiB of \
+             subscriptions per group, or 20,000 groups or 1,000 regex subscriptions per coordinator"
+            }
             Self::FencedInstanceId => "another member has taken over this instance id",
             Self::GroupSubscribedToTopic => "a member of the group is subscribed to the topic",
             Self::FencedMemberEpoch => {

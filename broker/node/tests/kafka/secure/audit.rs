@@ -151,7 +151,7 @@ async fn allow_everyone_does_not_expose_the_audit_log_or_super_users() {
         let request = api::AlterTopicRequest { name: "__audit".into(), ..<_>::default() };
         secured.grpc().alter_topic(secured.request_as("ann", request)).await
     };
-    assert!(erase().await.unwrap_err().message().contains("together with `alter` on the cluster"));
+    assert!(erase().await.unwrap_err().message().contains("and `alter` on the cluster"));
     secured.grant(Allow, "ann", "alter-configs topic:__audit").await;
     erase().await.unwrap();
     for (by, user, is_denied) in [("ann", "root", true), ("ann", "bob", false), ("root", "root", false)] {
