@@ -189,8 +189,8 @@ impl<M: Machine> MachineDriver<M> {
             RuntimeEvent::Leads { records, restored, took } => tracing::info!(
                 partition,
                 term,
-                restored,
-                records,
+                records_from_snapshot = restored,
+                records_from_log = records,
                 ?took,
                 "the {name} has loaded its state, and this broker now leads the partition"
             ),
