@@ -357,7 +357,8 @@ impl Admin {
     {
         let deadline = clock::monotonic() + waited;
         let mut backoff = Backoff::new(&self.cluster.config);
-        let mut last_failure = "none, because the timeout expired before the request was sent".to_owned();
+        let mut last_failure =
+            "not sent, because the timeout is too short. Raise the request timeout".to_owned();
         let mut hint = if let Recipient::Coordinator(known) = whom { known.lock().take() } else { None };
         let mut was_refused = false;
         let mut silent: Option<String> = None;

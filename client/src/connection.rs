@@ -146,8 +146,8 @@ pub(crate) fn broker_stub(session: Session) -> Stub {
 }
 
 /// The message for a call that a broker rejected unexecuted, because it no longer accepts the SCRAM ticket.
-pub(crate) const LOGIN_EXPIRED: &str = "the broker no longer accepted this client's login, usually because \
-    it restarted. The client logs in again by itself, so try again";
+pub(crate) const LOGIN_EXPIRED: &str = "this client's login was no longer valid, usually after a broker \
+    restart. The client logs in again by itself, so try again";
 
 /// The message for a call that was never sent, because the SCRAM exchange before it did not finish.
 pub(crate) const LOGIN_INTERRUPTED: &str = "the broker ended the SCRAM login before it was complete. Try \

@@ -265,8 +265,9 @@ pub enum ConsumeError {
     TopicReplaced { topic: String, partition: PartitionIndex },
     /// A received batch is corrupt.
     #[error(
-        "the batch at or after offset {offset} of topic `{topic}` partition {partition} is corrupt ({reason}), so \
-         none of its records were returned. Check the broker's log output, or seek past the batch"
+        "reading of topic `{topic}` partition {partition} stopped at offset {offset}, because the broker \
+         sent a batch that is corrupt. Check the broker's log output, then read again or seek to a later \
+         offset. Cause: {reason}"
     )]
     Corrupt {
         topic: String,
@@ -305,7 +306,10 @@ pub enum GroupConsumeError {
         refusal: Refusal,
     },
     /// The consumer could not join within [`crate::GroupConsumerConfig::join_timeout`]. The next call keeps waiting.
-    #[error("group `{group}` has not accepted this consumer within {}. Last attempt: {last_failure}", format_duration(*waited))]
+    #[error(
+        "this consumer could not join group `{group}` within {}. Last attempt: {last_failure}",
+        format_duration(*waited)
+    )]
     NotJoined {
         group: String,
         /// The time spent retrying.
@@ -315,8 +319,7 @@ pub enum GroupConsumeError {
     },
     /// The offsets to resume from could not be fetched. The next call retries.
     #[error(
-        "the consumer of group `{group}` cannot resume reading yet. Call `next` to retry. Cause: \
-        {error}"
+        "the consumer of group `{group}` cannot resume reading yet. Call `next` to retry. Cause: {error}"
     )]
     Offsets {
         group: String,
@@ -363,7 +366,7 @@ pub enum AdminError {
     #[error(
         "the request to {question} timed out after {}{}. Last attempt: {}",
         format_duration(*waited),
-        if *may_be_done { ", but the change may have been made anyway" } else { "" },
+        if *may_be_done { ". If an attempt reached a broker, the change may have been made" } else { "" },
         cause_only(last_failure)
     )]
     TimedOut {

@@ -214,10 +214,13 @@ async fn connect(
     if let Ok(Err(error)) = tokio::time::timeout(FIRST_FRAME_WAIT, stream.fill_buf()).await
         && error.kind() == io::ErrorKind::InvalidData
     {
-        let message = format!(
-            "the broker requires a valid client certificate ({error}); the broker's log says why it rejected this \
-             connection"
-        );
+        let detail = match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+            Some(rustls::Error::AlertReceived(rustls::AlertDescription::CertificateRequired)) => {
+                ", but received none".to_owned()
+            }
+            _ => format!(" ({error}). The broker's log says why it rejected this connection"),
+        };
+        let message = format!("the broker requires a valid client certificate{detail}");
         return Err(io::Error::new(io::ErrorKind::InvalidData, message));
     }
     Ok(stream)
@@ -233,8 +236,8 @@ fn sensitive(scheme: &str, secret: &str) -> Result<HeaderValue, Status> {
 fn explain_tls_error(error: io::Error) -> io::Error {
     match error.kind() {
         _ if raftline_security::tls::is_plaintext_listener(&error) => io::Error::other(
-            "the broker does not answer in TLS. If its listener is plaintext, connect without TLS. If it \
-             does use TLS, this host has reached its connection limit",
+            "the broker does not answer in TLS, so its listener is probably plaintext. Connect without TLS. \
+             If the listener does use TLS, check the broker's log for refused connections",
         ),
         io::ErrorKind::InvalidData => io::Error::other(format!("{NOT_AUTHENTICATED}TLS: {error}")),
         _ => error,

@@ -179,8 +179,8 @@ impl Drop for Transaction<'_> {
                 if let Err(error) = session.abort().await {
                     tracing::debug!(
                         %error,
-                        "the abort of a dropped transaction was not confirmed. The next `begin` tries it \
-                         again."
+                        "the application did not commit a transaction, and the automatic abort failed. No \
+                         action is needed: the next `begin` retries the abort."
                     );
                 }
             });

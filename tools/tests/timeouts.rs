@@ -112,7 +112,7 @@ fn joining_a_group_that_cannot_write_times_out_with_the_cause() {
     for join in joins {
         // With a slow disk, the coordinator takes up to 4 s to report that it cannot write.
         let text = fail_within("6", &broker.address, [join].iter(), 1);
-        assert!(text.contains("has not accepted this consumer") && text.contains("disks are full"), "{text}");
+        assert!(text.contains("consumer could not join group") && text.contains("disks are full"), "{text}");
     }
 }
 

@@ -89,8 +89,8 @@ pub(crate) fn login_status(found: LoginError) -> tonic::Status {
 pub(crate) fn login_expired() -> Error {
     error(
         ErrorCode::Busy,
-        "the request was not processed, because this stream's login has expired. Log in again, and retry \
-         on a new stream. The code BUSY only means that a retry is safe",
+        "not an overload: this stream's login has expired, so the request was not processed. Log in again, \
+         and retry on a new stream",
     )
 }
 
@@ -168,15 +168,22 @@ pub(crate) fn stopping() -> Error {
 /// Returns the error for a request that the admission hook denied. A program that embeds the broker can install such a
 /// hook to vet requests.
 pub(crate) fn denied(context: &RequestContext) -> Error {
-    error(ErrorCode::NotAuthorized, format!("{} is not authorized for {}", context.principal, context.api))
+    error(
+        ErrorCode::NotAuthorized,
+        format!(
+            "{} is not authorized to call {}. Custom code in this broker denied the request, not an ACL. Ask \
+         the broker's administrator why",
+            context.principal, context.api
+        ),
+    )
 }
 
 pub(crate) fn unexpected(found: &impl fmt::Debug) -> Error {
     error(
         ErrorCode::StorageError,
         format!(
-            "internal error: the broker could not complete the request. Please report it with \
-            `raftline debug bundle`. Detail for developers: {found:?}"
+            "internal error, not a disk problem: the broker could not complete the request. Please report \
+             it with `raftline debug bundle`. Detail for developers: {found:?}"
         ),
     )
 }
@@ -187,7 +194,14 @@ pub(crate) fn batch(place: PartitionName<'_>, found: &BatchError) -> Error {
         BatchError::TooLarge { .. } => ErrorCode::BatchTooLarge,
         _ => ErrorCode::InvalidBatch,
     };
-    error(code, format!("the batch for {place} was rejected: {found}"))
+    let message = match found {
+        BatchError::Crc { stored, computed } => format!(
+            "the batch for {place} was rejected, because its checksum is wrong ({stored:08x} in its header, \
+             {computed:08x} computed). It may have been corrupted in transit, so send it again"
+        ),
+        _ => format!("the batch for {place} was rejected: {found}"),
+    };
+    error(code, message)
 }
 
 pub(crate) fn produce(place: PartitionName<'_>, found: &ProduceError) -> Error {
@@ -297,8 +311,8 @@ pub(crate) fn fetch(place: PartitionName<'_>, found: &FetchError) -> Error {
         FetchError::Storage(reason) => error(
             ErrorCode::StorageError,
             format!(
-                "{place} cannot be read on this broker: {reason}. Check the broker's disk, and run \
-                 `raftline cluster health`"
+                "a storage error occurred in {place} on this broker ({reason}). Check the broker's disk, \
+                 and run `raftline cluster health`"
             ),
         ),
     }
@@ -401,7 +415,9 @@ mod tests {
         ];
         for text in texts {
             assert!(
-                text.contains("must be from") || text.contains("Free disk space") || text.contains("raise"),
+                ["must be from", "Ask for at most", "Free disk space", "raise"]
+                    .iter()
+                    .any(|step| text.contains(step)),
                 "{text}"
             );
         }

@@ -55,7 +55,12 @@ async fn exchange(
     mut requests: Streaming<AuthenticateRequest>,
     replies: &mpsc::Sender<Result<AuthenticateReply, Status>>,
 ) -> Result<AuthenticateReply, Status> {
-    let early = || Status::unauthenticated("the SCRAM exchange is incomplete: it needs two client messages");
+    let early = || {
+        Status::unauthenticated(
+            "the client ended the SCRAM login too early. Send the client-first message, read the challenge, \
+         then send the client-final message on the same stream",
+        )
+    };
     let first = requests.message().await?.ok_or_else(early)?;
     let offered = first
         .mechanism

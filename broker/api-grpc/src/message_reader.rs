@@ -143,7 +143,10 @@ impl MessageReader {
     async fn continue_message(&mut self, memory: Option<&ReceiveMemory>) -> Result<(), Status> {
         while self.chunk.is_empty() {
             if !timeout(read_timeout(memory), self.read_chunk()).await.map_err(|_| too_slow())?? {
-                return Err(Status::internal("the stream ended in the middle of a message"));
+                return Err(Status::internal(
+                    "the client's stream ended in the middle of a message, so that message was not \
+                     processed. Send it again",
+                ));
             }
         }
         Ok(())
@@ -166,5 +169,8 @@ fn read_timeout(memory: Option<&ReceiveMemory>) -> Duration {
 }
 
 fn too_slow() -> Status {
-    Status::deadline_exceeded("the request was dropped because the rest of it did not arrive in time")
+    Status::deadline_exceeded(
+        "the request was not processed, because the client sent only part of it and then stalled. Check the \
+         network, and send it again",
+    )
 }

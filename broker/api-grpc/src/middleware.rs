@@ -113,7 +113,11 @@ where
     fn call(&mut self, mut request: http::Request<Body>) -> Self::Future {
         let Some((ConnectionInfo { identity: visitor, read_ahead }, context, right)) = self.context(&request)
         else {
-            let unknown = Status::unimplemented("this broker does not implement the method");
+            let unknown = Status::unimplemented(format!(
+                "this broker does not implement the method {}. Check its name, and whether it needs a newer \
+                 broker",
+                errors::display_name(request.uri().path())
+            ));
             return Box::pin(std::future::ready(Ok(unknown.into_http())));
         };
         if !is_grpc(&request) {

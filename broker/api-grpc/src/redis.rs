@@ -62,8 +62,8 @@ impl RedisTables for RedisService {
                     replies.extend_from_slice(&reply)
                 }
                 Some(_) => replies.extend_from_slice(&error_reply(
-                    "ERR the command ran, but its reply was dropped, because the replies to one \
-                     request may total at most 64 MiB",
+                    "ERR the command ran, but its reply was dropped, because the replies to one request may \
+                     total at most 64 MiB. Read less data per request",
                 )),
                 None => self.0.tables.advance(&mut table, &mut pipeline, &|_| true).await,
             }
@@ -135,10 +135,15 @@ fn parse(mut encoded: &[u8], table: &RedisTable) -> Result<(Pipeline, [bool; 2])
         let known = arguments.first().and_then(|name| commands::find(name));
         let command = known.filter(|it| it.accepts(arguments.len()));
         match command.map(|command| (command.access_for(&arguments), table.route(command, &arguments))) {
-            None if known.is_some() => pipeline.push_error("ERR wrong number of arguments for the command"),
-            None => pipeline.push_error(
-                "ERR unknown command: the gRPC API accepts only Redis commands that read or write keys",
-            ),
+            None => match known {
+                Some(known) => {
+                    pipeline
+                        .push_error(&format!("ERR wrong number of arguments for '{}' command", known.name));
+                }
+                None => pipeline.push_error(
+                    "ERR unknown command: the gRPC API accepts only Redis commands that read or write keys",
+                ),
+            },
             Some((_, None)) => pipeline.push_error(CROSS_SLOT),
             Some((access, Some(route))) => {
                 (reads, writes) = (reads || access != Access::Write, writes || access != Access::Read);

@@ -19,7 +19,10 @@ type Deadline = Option<Monotonic>;
 fn schema_error(found: SchemaRefusal) -> Error {
     let code = match found {
         SchemaRefusal::Undecided(refused) => return errors::rejection(refused),
-        SchemaRefusal::Failed(why) => return errors::unexpected(&why),
+        SchemaRefusal::Failed(why) if why.starts_with("internal error") => {
+            return errors::error(ErrorCode::StorageError, why);
+        }
+        SchemaRefusal::Failed(why) => return errors::unexpected(&format_args!("{why}")),
         SchemaRefusal::SubjectNotFound(_)
         | SchemaRefusal::VersionNotFound(_)
         | SchemaRefusal::SchemaNotFound(_)
@@ -39,13 +42,15 @@ fn schema_error(found: SchemaRefusal) -> Error {
         // The default texts are those of Confluent's registry, and mention its HTTP query parameters.
         SchemaRefusal::SubjectDeleted(subject) => {
             format!(
-                "all versions of `{}` are already soft-deleted: to remove them for good, delete them permanently",
+                "all versions of `{}` are already soft-deleted. To remove them permanently, use `raftline \
+                 schema delete --permanent`",
                 errors::display_name(subject)
             )
         }
         SchemaRefusal::VersionDeleted(subject, version) => {
             format!(
-                "version {version} of `{}` is already soft-deleted: to remove it for good, delete it permanently",
+                "version {version} of `{}` is already soft-deleted. To remove it permanently, use `raftline \
+                 schema delete --version {version} --permanent`",
                 errors::display_name(subject)
             )
         }

@@ -41,7 +41,8 @@ pub(crate) async fn node_status(broker: &Broker, request: NodeStatusRequest) -> 
         .collect();
     let not_safe_to_stop = match request.without_safe_to_stop {
         true => vec![
-            "whether the broker is safe to stop is unknown, because the request asked to skip that check"
+            "not checked, because the request set without_safe_to_stop. Unset it to learn whether the \
+             broker is safe to stop"
                 .to_owned(),
         ],
         false => broker.health.not_safe_to_stop().await,

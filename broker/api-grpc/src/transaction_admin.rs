@@ -134,7 +134,7 @@ pub(crate) async fn abort_in_partition(
         Ok(()) => Ok(AdminReply::default()),
         Err(error) if error.is_retriable() => Err(errors::error(
             ErrorCode::TimedOut,
-            format!("the abort marker may or may not have been written to {place}: try again"),
+            format!("{place} did not confirm the abort. {}: try again", errors::OUTCOME_UNKNOWN),
         )),
         Err(_) => Err(refuse("has already ended its transaction in that partition")),
     }
@@ -166,7 +166,7 @@ async fn is_coordinated(
 async fn list_all(broker: &Broker, states: Vec<TransactionState>) -> Result<Vec<TransactionListing>, Error> {
     broker.transactions.list(states, Reach::Anywhere).await.map_err(|_| {
         let text =
-            "the transactions cannot be listed, because a transaction coordinator did not answer: try again";
+            "a transaction coordinator did not answer. Check `raftline cluster health`, then try again";
         errors::error(ErrorCode::NotCoordinator, text)
     })
 }

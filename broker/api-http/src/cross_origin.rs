@@ -21,9 +21,9 @@ pub(crate) fn check(broker: &Broker, request: &Request, is_for_browsers: bool) -
     // DNS rebinding: any site can point its own name at 127.0.0.1, and then counts as the same origin.
     if trusts_loopback && (is_for_browsers || !origin.is_empty()) && !is_ip_or_localhost(host) {
         return forbidden(
-            "this listener has no authentication, so it rejects browser requests that use a host name. Put \
-             its IP address or localhost in the URL. To allow host names, start the broker with \
-             --insecure-listen",
+            "use localhost or the broker's IP address in the URL. This listener has no authentication, so \
+             it rejects host names, which other websites could abuse (DNS rebinding). To allow them, start \
+             the broker with --insecure-listen",
         );
     }
     let is_own = match site {

@@ -65,8 +65,9 @@ fn startup_configs(listener: &ListenerState) -> Vec<ConfigRow> {
             "group.consumer.migration.policy",
             groups.migration.name().to_owned(),
             STRING,
-            "How a group that has members may switch protocols: from the classic to the consumer protocol \
-             (upgrade), the reverse (downgrade), or both (--group-consumer-migration-policy).",
+            "Which protocol changes a group with members may make. `upgrade` allows classic to consumer, \
+             `downgrade` the reverse, `bidirectional` both, and `disabled` neither. Set with \
+             --group-consumer-migration-policy.",
         ),
         (
             "group.consumer.session.timeout.ms",
@@ -171,8 +172,8 @@ fn built_in() -> impl Iterator<Item = ConfigRow> {
         (
             "auto.leader.rebalance.enable",
             "true",
-            "Leadership returns to each partition's preferred leader automatically, unless \
-             --preferred-leader-after-ms is 0.",
+            "Always true: leadership returns to each partition's preferred leader automatically. To turn \
+             that off, start the brokers with --preferred-leader-after-ms 0.",
         ),
         ("delete.topic.enable", "true", "Always true: topic deletion cannot be turned off."),
         (

@@ -239,7 +239,10 @@ pub(crate) async fn alter_incrementally(
                 (APPEND, _) => ConfigChange::List(ListChange::Append, words),
                 (SUBTRACT, _) => ConfigChange::List(ListChange::Subtract, words),
                 (operation, _) => {
-                    let why = format!("unknown config operation {operation}");
+                    let why = format!(
+                        "unknown config operation {operation}. Use SET (0), DELETE (1), APPEND (2) or \
+                         SUBTRACT (3)"
+                    );
                     return Err((ErrorCode::InvalidRequest, why));
                 }
             };

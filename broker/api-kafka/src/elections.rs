@@ -152,7 +152,7 @@ fn unavailable(listener: &ListenerState, preferred: NodeId, why: &TransferFailur
         }
         TransferFailure::NoCandidate => "is down. Start that broker, then try again",
         TransferFailure::NotLeader(_) => {
-            "needs the current leader to hand over, but no leader is reachable. Try again shortly. If this \
+            "cannot take over while the partition has no reachable leader. Try again shortly. If this \
              persists, run `raftline cluster health`"
         }
         TransferFailure::Busy => "cannot take over, because the current leader is overloaded. Try again",

@@ -389,9 +389,9 @@ fn done(answer: Result<GroupResponse, GroupError>) -> i16 {
 /// Logs a response of the wrong type, which is a bug in the coordinator, and returns a retriable code.
 pub(crate) fn unexpected(found: &GroupResponse) -> i16 {
     tracing::error!(
-        detail_for_developers = ?found,
-        "internal error: a request failed, because the group coordinator returned the wrong kind of \
-         response. The client can retry. Please report it with `raftline debug bundle`"
+        ?found,
+        "internal error: a consumer group request failed, and the client can retry it. Please report it \
+         with `raftline debug bundle`. Detail for developers:"
     );
     ErrorCode::CoordinatorNotAvailable.code()
 }

@@ -331,15 +331,25 @@ fn error_message(found: &ProduceError) -> String {
             format!("a batch of {batch_bytes} bytes exceeds the topic's max.message.bytes of {bytes_max}")
         }
         ProduceError::OutOfOrderSequence { expected, found } => {
-            format!("the batch is out of order: expected sequence {expected} of this producer, got {found}")
+            let cause = if found > expected {
+                "An earlier batch is missing. If the client does not recover, create a new producer"
+            } else {
+                "If this is a retry of an old batch, that batch is probably stored already"
+            };
+            format!(
+                "the batch is out of order: expected sequence {expected} of this producer, got {found}. {cause}"
+            )
         }
         ProduceError::ProducerFenced { current, found } => {
-            format!("producer epoch {found} is fenced: the current epoch is {current}")
+            format!(
+                "producer epoch {found} is fenced: the current epoch is {current}. A newer instance of the \
+                 producer took over, or its transaction was aborted. Abort any open transaction; if that \
+                 fails, close this producer"
+            )
         }
         ProduceError::Unverified => {
-            "nothing was appended, because the broker could not confirm that the batch's transaction is \
-             still open. Retry the batch. The error code was chosen to make clients retry, and says \
-             nothing about replicas"
+            "not a replication problem: the broker could not confirm that the batch's transaction is still \
+             open, so nothing was appended. Retry the batch"
                 .into()
         }
         ProduceError::UnexpectedOffset { expected, next } => {
@@ -357,8 +367,8 @@ fn error_message(found: &ProduceError) -> String {
                 .into()
         }
         ProduceError::Busy => {
-            "nothing was appended, because too many requests are queued for this partition. Retry shortly. \
-             The error code was chosen to make clients retry, and says nothing about replicas"
+            "not a replication problem: too many requests are queued for this partition, so nothing was \
+             appended. Retry shortly"
                 .into()
         }
         ProduceError::LeadershipLost { .. } => {
@@ -412,8 +422,9 @@ const fn unknown(version: i16) -> ErrorCode {
 
 const TOPIC_IDS_FROM: i16 = 13;
 
-const REPEATED_PARTITION: &str = "this batch was not appended, because the request already has a compressed \
-     batch for the same partition. Send one batch per partition";
+const REPEATED_PARTITION: &str = "this batch was not appended, because the request lists the same \
+    partition twice with compressed batches, which is not supported. The client library must send one \
+    batch per partition in each request";
 
 #[cfg(test)]
 mod tests {

@@ -40,7 +40,8 @@ async fn entries(
         .all(|part| matches!((part.match_type, &part._match), (EXACT, Some(_)) | (DEFAULT | ANY, _)))
     {
         return Err(invalid(
-            "each component of a quota filter must match an exact name, the default entity, or any name",
+            "the quota filter has an invalid match type, or an exact match without a name. Use match type 0 \
+             (exact) with a name, 1 (the default entity) or 2 (any name)",
         ));
     }
     let named = parts

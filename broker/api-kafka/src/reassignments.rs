@@ -59,11 +59,8 @@ async fn reassign(
 ) -> Result<(), KafkaError> {
     let wrong = |error, why: &str| Err((error, why.to_owned()));
     let Ok(index) = u32::try_from(partition.partition_index) else {
-        let why = format!(
-            "there is no partition {}: partitions are numbered from \
-            0",
-            partition.partition_index
-        );
+        let why =
+            format!("there is no partition {}: partitions are numbered from 0", partition.partition_index);
         return wrong(ErrorCode::UnknownTopicOrPartition, &why);
     };
     // A null list cancels the reassignment.

@@ -166,9 +166,12 @@ impl SaslSession {
         let mechanism = offered.ok_or_else(|| {
             // The client's own text stays out of the log.
             let asked = Mechanism::named(name).map_or("an unknown SASL mechanism", |known| known.name());
+            let accepted: Vec<_> =
+                self.broker.security.config.mechanisms.iter().map(|it| it.name()).collect();
+            let accepted = accepted.join(", ");
             let why = format!(
-                "the client requested {asked}, which this broker's sasl-mechanisms setting does not list. \
-                 Change the client's sasl.mechanism"
+                "the client requested {asked}, which --sasl-mechanisms does not enable. Set the client's \
+                 sasl.mechanism to one of {accepted}"
             );
             (ErrorCode::UnsupportedSaslMechanism, why)
         })?;

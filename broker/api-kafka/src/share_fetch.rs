@@ -171,13 +171,18 @@ fn verdicts(batches: &[AcknowledgementBatch], may_renew: bool) -> Result<Vec<Ack
                          IsRenewAck flag. Upgrade the library, or report this to its maintainers",
                     ));
                 }
-                _ => return Err(invalid("the acknowledgement type is unknown")),
+                _ => {
+                    return Err(invalid(
+                        "the client library sent an unknown acknowledgement type. The valid types are 0 (gap), \
+                     1 (accept), 2 (release), 3 (reject) and 4 (renew)",
+                    ));
+                }
             };
             if runs.len() >= SHARE_ACKNOWLEDGEMENTS_MAX {
-                return Err(invalid(
-                    "the request acknowledges too many separate offset ranges in one \
-                     partition: split the request",
-                ));
+                return Err(invalid(&format!(
+                    "the request acknowledges more than {SHARE_ACKNOWLEDGEMENTS_MAX} separate offset ranges in \
+                     one partition. Commit acknowledgements more often"
+                )));
             }
             let through = if types.len() == 1 { last } else { first + run.len() as u64 - 1 };
             runs.push(Acknowledgement { offsets: first..=through, verdict });

@@ -11,6 +11,7 @@ use raftline_kafka::kafka_protocol::messages as m;
 use raftline_kafka::leader::NodeEndpoint;
 use raftline_kafka::transactions::{added_partitions, committed_offsets as offsets_response};
 use raftline_machines::consumer_groups::types::{CommitOffset, GroupError, OffsetCommit};
+use raftline_machines::transactions::limits::IDS_MAX;
 use raftline_machines::transactions::record::Participant;
 use raftline_machines::transactions::types::{Operation, TransactionError};
 use raftline_proto::access::Operation::{Describe, Read, Write};
@@ -120,7 +121,14 @@ async fn init_transactional(
         @ (TransactionError::InvalidId | TransactionError::InvalidTimeout | TransactionError::OverLimit),
     ) = owner
     {
-        log_rejection(listener, call, &format!("rejected a transactional producer: {error}"));
+        let why = match error {
+            TransactionError::OverLimit => format!(
+                "its coordinator already has {IDS_MAX} transactional ids. Reuse ids, or lower \
+                 --transactional-id-expiration-ms"
+            ),
+            _ => error.to_string(),
+        };
+        log_rejection(listener, call, &format!("rejected a transactional producer: {why}"));
     }
     owner.map_err(|error| code(error, call.version() >= INIT_FENCED_FROM))
 }

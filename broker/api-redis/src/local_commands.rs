@@ -181,9 +181,11 @@ pub(crate) fn unknown_subcommand(args: &[&[u8]]) -> Refusal {
         "FUNCTION" => "FLUSH",
         _ => "none",
     };
+    if supported.split(", ").any(|known| known.eq_ignore_ascii_case(&word)) {
+        return format!("ERR wrong number of arguments for '{command} {word}'");
+    }
     format!(
-        "ERR unknown subcommand or wrong number of arguments for '{word}'. Raftline supports only these \
-         {command} subcommands: {supported}"
+        "ERR unknown subcommand '{word}'. Raftline supports only these {command} subcommands: {supported}"
     )
 }
 

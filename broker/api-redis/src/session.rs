@@ -13,7 +13,7 @@ use raftline_proto::access::{Operation, QuotaKind, Resource};
 use raftline_proto::metadata::PartitionRecord;
 use raftline_services::admission::logins::Login;
 use raftline_services::admission::permissions::Denial;
-use raftline_services::cluster::TopicError;
+use raftline_services::cluster::{Reason, TopicError};
 use raftline_services::request::{RequestContext, Work};
 use raftline_services::tables::OpenError;
 use raftline_services::tables::pipeline::{CROSS_SLOT, Pipeline, RedisTable, Route};
@@ -120,7 +120,7 @@ impl Session {
         if route.concerns_all_keys && table.is_sharded && self.transaction.is_open() {
             return Err(
                 "ERR a transaction cannot contain a command that covers all keys, such as SCAN or FLUSHALL, \
-                 because this is a sharded table (its keys are spread over partitions)"
+                 because the keys are sharded over several partitions. Run the command outside MULTI"
                     .into(),
             );
         }
@@ -210,8 +210,8 @@ impl Session {
             admitted = broker.admission.admit_after_throttle(&mut self.context).await.ok();
             if admitted.is_none() {
                 self.pipeline.fail(
-                    "NOPERM a custom access check on this broker denied the request. Ask the broker's \
-                     administrator for access",
+                    "NOPERM custom code in this broker denied the request, not an ACL. Ask the broker's \
+                     administrator why",
                 );
             }
         }
@@ -265,13 +265,17 @@ fn cannot_open(name: &str, error: OpenError) -> Refusal {
     match error {
         OpenError::NotATable => {
             format!(
-                "ERR Redis data cannot be stored under the name {name}, because a topic that is not a \
-                 Redis table already has it. Start the brokers with another --redis-table, or delete that \
-                 topic and run `raftline table create {name} --redis`"
+                "ERR Raftline stores Redis data in the topic {name}, but that topic was created for \
+                 something else. Start the brokers with another --redis-table, or delete the topic and run \
+                 `raftline table create {name} --redis`"
             )
         }
         OpenError::Topic(TopicError::Refused(refused)) if !refused.is_retriable() => {
-            format!("ERR the topic {name}, which stores the Redis data, cannot be created: {}", refused.text)
+            let hint = match refused.reason {
+                Reason::InvalidReplication => ". For fewer replicas, lower --default-replication",
+                _ => "",
+            };
+            format!("ERR the topic {name} for Redis data cannot be created. Cause: {}{hint}", refused.text)
         }
         OpenError::Topic(_) => format!(
             "CLUSTERDOWN the table {name} cannot be opened, because the controller did not answer. Try again, and check \

@@ -323,7 +323,11 @@ impl fmt::Display for DecodeError {
         match self {
             Self::Precheck(error) => write!(formatter, "{summary}. Detail: {error}"),
             Self::Refused { api, version, reason } => {
-                write!(formatter, "{summary}. Detail: {reason} (in {api} version {version})")
+                write!(
+                    formatter,
+                    "internal error: the broker failed to decode a {api} request (version {version}). \
+                     Please report it with `raftline debug bundle`. Detail for developers: {reason}"
+                )
             }
             Self::Malformed(error) => write!(formatter, "{summary}. Detail: {error}"),
         }

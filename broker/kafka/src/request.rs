@@ -80,7 +80,11 @@ impl fmt::Display for HeaderError {
                 write!(formatter, "ApiVersions version {version} is not supported")
             }
             Self::NotServed(refused) => write!(formatter, "{refused}"),
-            Self::Malformed(error) => write!(formatter, "malformed Kafka request header: {error}"),
+            Self::Malformed(error) => write!(
+                formatter,
+                "the client sent a malformed Kafka request header. Check that it is a Kafka client, and \
+                 that its security.protocol matches this listener. Detail: {error}"
+            ),
         }
     }
 }

@@ -74,8 +74,9 @@ impl ClientIdentity {
         }
         let is_trusted = if self.peer_protocol.is_some() {
             self.refusal = Some(
-                "this connection cannot carry client requests, because its TLS handshake asked for the \
-                 protocol between brokers. Reconnect with the standard ALPN protocol, h2",
+                "this connection cannot carry client requests, because it was opened as a connection \
+                 between brokers. In the client's TLS settings, offer only h2 as the application protocol \
+                 (ALPN)",
             );
             self.peer != PeerProof::Missing
         } else if self.policy.needs_tls() && !self.has_tls {

@@ -199,13 +199,13 @@ impl<'a> ConnectionSetup<'a> {
         let config = match self.identity.peer_protocol {
             Some(protocol) => certificates.for_peer(protocol).ok_or_else(|| {
                 unserved(
-                    "another broker requested TLS, but this broker runs with --peer-tls plaintext: use \
-                    the same value on all brokers",
+                    "the client is another broker and requested TLS, but this broker runs with --peer-tls \
+                     plaintext. Use the same --peer-tls on all brokers",
                 )
             })?,
             None if policy.tls == TlsMode::Off => {
                 return Err(unserved(
-                    "a client requested TLS, but the --grpc listener is plaintext: connect without TLS, or \
+                    "a client requested TLS, but the --grpc listener is plaintext. Connect without TLS, or \
                      start the broker with --grpc tls://HOST:PORT",
                 ));
             }

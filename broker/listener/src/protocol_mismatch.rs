@@ -176,8 +176,7 @@ impl ListenerHints {
                 peer = from.map(tracing::field::display),
                 left_out,
                 why,
-                "wrong protocol for \
-                this port"
+                "wrong protocol for this port"
             );
         }
     }

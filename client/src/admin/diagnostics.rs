@@ -96,8 +96,8 @@ impl Admin {
                 SendError::TooManyHeaders { found: record.headers.len() }.to_string()
             } else {
                 format!(
-                    "the record has about {} bytes, but a batch can hold at most {BATCH_BYTES_MAX}: send a \
-                     smaller record",
+                    "the record needs up to {} bytes, but a batch can hold at most {BATCH_BYTES_MAX} bytes. \
+                     Send a smaller record",
                     record_bytes_max(record)
                 )
             },

@@ -24,7 +24,7 @@ pub(crate) fn open(bytes: &Bytes, next: Offset) -> Result<Vec<BatchView>, String
         }
         // Compaction can leave gaps between batches, but no offset may repeat.
         if header.base_offset < expected && !views.is_empty() {
-            return Err(format!("it overlaps the previous batch at offset {}", header.base_offset));
+            return Err(format!("two batches overlap at offset {}", header.base_offset));
         }
         expected = header.next_offset();
         views.push(view);

@@ -327,7 +327,7 @@ impl Membership {
             ErrorCode::UnknownMember | ErrorCode::FencedMemberEpoch | ErrorCode::StaleMemberEpoch => {
                 tracing::info!(
                     group = self.group,
-                    code = ?refusal.code,
+                    reason = refusal.message,
                     "this consumer was removed from its group, usually after a session or rebalance \
                      timeout. It rejoins by itself when the application calls `next`."
                 );
@@ -395,7 +395,12 @@ impl Membership {
             let epoch = if self.instance_id.is_some() { STATIC_LEAVE_EPOCH } else { LEAVE_EPOCH };
             let left = self.admin.heartbeat(LEAVE_TIMEOUT, &self.request(epoch)).await;
             if let Err(error) = left {
-                tracing::debug!(group = self.group, %error, "failed to leave the group");
+                tracing::debug!(
+                    group = self.group,
+                    %error,
+                    "the final heartbeat, which leaves the group, failed. No action is needed: the group \
+                     removes this consumer when its session times out."
+                );
             }
         }
     }

@@ -53,11 +53,12 @@ impl PendingRebalance {
             }
         };
         if timeout_at(self.deadline, done).await.is_err() {
+            let late = if self.hook.is_empty() { "record processing" } else { "`on_rebalance` hook" };
             tracing::warn!(
-                partitions = self.partitions.len(),
-                "a rebalance stopped waiting for the application's record processing or `on_rebalance` \
-                 hook, so records may be delivered again. Finish sooner, or raise `revoke_timeout` and \
-                 `rebalance_timeout`."
+                kind = ?self.kind,
+                "the application's {late} took too long, so the rebalance continued and records may be \
+                 delivered again. Finish sooner, or raise `revoke_timeout` (capped at half of \
+                 `rebalance_timeout`)."
             );
             self.hook.abort_all();
         }

@@ -31,8 +31,7 @@ pub enum AppendError {
     /// The records may be stored at the expected offset, now or later. They are never stored elsewhere.
     #[error(
         "the records may or may not have been appended to {partition}{}. Cause: {}",
-        if last_failure == PARTITION_GONE { String::new() } else { format!(": read offset {expected} to \
-            find out") },
+        if last_failure == PARTITION_GONE { String::new() } else { format!(": read offset {expected} to find out") },
         cause_only(last_failure)
     )]
     OutcomeUnknown {
@@ -201,7 +200,7 @@ fn last_failure(error: AdminError) -> String {
     }
 }
 
-const PARTITION_GONE: &str = "the append was not confirmed, and its retry found that the partition does \
-    not exist";
+const PARTITION_GONE: &str = "the append was not confirmed, and the partition has since disappeared, \
+    probably because its topic was deleted. Check with `raftline topic list`";
 
 const SEQUENCE_MAX: u32 = 1 << 30;

@@ -576,11 +576,11 @@ impl Sender {
 /// The largest timeout that a produce request gives the broker for replicating the batch to a majority.
 const BROKER_TIMEOUT_MS_MAX: u32 = 30_000;
 
-const ABORTED: &str = "its transaction was aborted first, by `abort`, a drop or a failed `commit`. Send \
-    the record again in a new transaction";
+const ABORTED: &str = "its transaction ended without a commit before the record was stored. Send the \
+    record again in a new transaction";
 
-const EARLIER_FAILURE: &str = "an earlier batch of the transaction failed, and the tickets of that batch \
-    give the reason. Abort the transaction, then repeat it";
+const EARLIER_FAILURE: &str = "an earlier record of the transaction failed, and that record's error gives \
+    the reason. Abort the transaction, then repeat it";
 
 fn transaction_refusal(message: &str) -> Refusal {
     Refusal { code: ErrorCode::InvalidTransactionState, message: message.to_owned() }

@@ -221,8 +221,9 @@ impl<'a> BrokerStream<'a> {
                 }
             }
             if let Some(offset) = missing {
-                let reason =
-                    corruption.unwrap_or_else(|| "the record is missing from the broker's response".into());
+                let reason = corruption.unwrap_or_else(|| {
+                    "the broker assigned the record to this consumer, but did not send its contents".into()
+                });
                 let (topic, partition) = (topic.to_string(), PartitionIndex(partition.1));
                 self.shared.report(QueueError::Corrupt { topic, partition, offset, reason });
             }
@@ -241,8 +242,9 @@ impl<'a> BrokerStream<'a> {
             inbox.has_warned_of_due_time = true;
             tracing::warn!(
                 group = self.shared.group,
-                "a delayed record was delivered before its due time. To enable delays, set \
-                 `raftline.due.header={DUE_HEADER}` in the share group's configs."
+                "a record that was produced with a delay arrived early, because delays are not enabled for \
+                 this share group. To enable them, run `raftline share alter GROUP -c \
+                 raftline.due.header={DUE_HEADER}`."
             );
         }
         inbox.deliveries.extend(deliveries);

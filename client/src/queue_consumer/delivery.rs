@@ -176,7 +176,7 @@ impl Command {
         if let Some(confirmation) = self.confirmation
             && let Err(Err(error)) = confirmation.send(result)
         {
-            tracing::debug!(offset = self.lock.offset, "{error}");
+            tracing::debug!(%error, offset = self.lock.offset, "a record's acknowledgement failed");
         }
     }
 }

@@ -83,7 +83,9 @@ impl ShareMember {
                 Err(AdminError::Refused(refusal)) => {
                     self.shared.report(QueueError::Refused { group: self.shared.group.clone(), refusal });
                 }
-                Err(error) => tracing::debug!(%error, "a share group's heartbeat failed"),
+                Err(error) => {
+                    tracing::debug!(%error, "a share group's heartbeat failed. The consumer retries by itself.")
+                }
             }
         }
     }

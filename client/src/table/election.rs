@@ -66,16 +66,7 @@ impl Leadership {
     pub async fn proclaim(&self, value: impl Into<Bytes>) -> Result<(), TableError> {
         let put = Operation::put_with_lease(self.0.key(), value, self.0.lease().id());
         let txn = Txn::new().when(self.fence()).then(put);
-        let outcome = self
-            .0
-            .table
-            .execute(
-                "update the value that this election leader \
-                publishes",
-                Resend::IfNotExecuted,
-                txn,
-            )
-            .await?;
+        let outcome = self.0.table.execute("proclaim a new value", Resend::IfNotExecuted, txn).await?;
         if outcome.succeeded { Ok(()) } else { Err(self.0.lost_error()) }
     }
 

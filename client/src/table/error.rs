@@ -12,13 +12,14 @@ use std::time::Duration;
 pub enum TableError {
     /// No topic has this name.
     #[error(
-        "table `{table}` does not exist: create it first (`raftline table create {table}`, with `--redis` for Redis clients)"
+        "table `{table}` does not exist: create it first (`raftline table create {table}`). Add `--redis` \
+         only if you need a Redis table"
     )]
     NotFound { table: String },
     /// The name belongs to an ordinary topic, or to a table for another API.
     #[error(
-        "`{table}` exists, but is not the kind of table that this request needs. `raftline table list` \
-         shows whether it is an etcd or a Redis table. If it is not listed, it is an ordinary topic"
+        "`{table}` is an ordinary topic, or the wrong kind of table. Redis commands need a Redis table; \
+         other requests need an etcd table. `raftline table list` shows the tables and their kinds"
     )]
     NotATable { table: String },
     /// The table has discarded the history that a scan or watch needs.
@@ -33,7 +34,7 @@ pub enum TableError {
         oldest: Option<Revision>,
     },
     /// The write would grow the table beyond its quota. Deletes still work.
-    #[error("table `{table}` is full: {reason}")]
+    #[error("table `{table}` has no space for the write: {reason}")]
     QuotaExceeded {
         table: String,
         /// The broker's explanation.
@@ -44,8 +45,9 @@ pub enum TableError {
     LeaseEnded { table: String },
     /// A holder or waiter lost its place in a lock or election, because its lease ended or its key was deleted.
     #[error(
-        "this client lost its place as holder or waiter of `{name}` in table `{table}`. Its lease has \
-         ended, unless someone deleted its key. Try again, and use a longer lease TTL if this repeats"
+        "this client was removed from the lock or election `{name}` in table `{table}`, usually because its \
+         lease expired. Try again. If this repeats, use a longer lease TTL, and check that nobody deletes \
+         the keys under `{name}/`"
     )]
     LockLost {
         table: String,

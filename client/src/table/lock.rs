@@ -93,12 +93,13 @@ impl Table {
             .then(Operation::put_with_lease(&key, value, lease.id()))
             .otherwise(Operation::get(KeyRange::key(&key)));
         // A second attempt finds the key that the first one wrote.
-        let outcome = match self.execute("acquire a lock or leadership", Resend::Always, txn).await {
-            Err(TableError::LeaseEnded { table }) => {
-                return Err(TableError::LockLost { table, name: name.to_owned() });
-            }
-            result => result?,
-        };
+        let outcome =
+            match self.execute("join the waiting list of a lock or election", Resend::Always, txn).await {
+                Err(TableError::LeaseEnded { table }) => {
+                    return Err(TableError::LockLost { table, name: name.to_owned() });
+                }
+                result => result?,
+            };
         let written = outcome.revision;
         let token = outcome.into_entry().map_or(written, |entry| entry.create_revision);
         tokio::spawn(self.clone().end_lease_on_delete(key.clone(), token, lease.expiry.clone()));
@@ -210,7 +211,7 @@ impl Lock {
         };
         let txn = Txn::new().when(self.fence()).then(Operation::read(earlier));
         let outcome =
-            self.table.execute("see whether a lock or leadership is free", Resend::Always, txn).await?;
+            self.table.execute("read the waiting list of a lock or election", Resend::Always, txn).await?;
         if !outcome.succeeded || self.lease.is_lost() {
             return Err(self.lost_error());
         }

@@ -116,7 +116,7 @@ impl RedisTable {
     pub async fn status(&self) -> Result<RedisTableStatus, TableError> {
         let call = |session, request| async move { stub(session).describe_regions(request).await };
         let reply =
-            self.0.request("list the hash slot ranges", Resend::Always, DescribeRequest {}, call).await?;
+            self.0.request("describe the Redis data", Resend::Always, DescribeRequest {}, call).await?;
         Ok(RedisTableStatus {
             is_sharded: reply.is_sharded,
             regions: reply.regions.into_iter().map(region).collect(),

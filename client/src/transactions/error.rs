@@ -40,8 +40,9 @@ pub enum TransactionError {
     /// The commit got no definite answer. The transaction is either committed in all its partitions, or is aborted in
     /// all of them before the next one begins.
     #[error(
-        "whether the transaction was committed is unknown, so repeating it could duplicate its records. To \
-         find out, call `begin` again, then look for the records with a read_committed consumer. Cause: {}",
+        "whether the transaction was committed is unknown, so repeating it could duplicate its records. \
+         Call `begin`, which makes the outcome final, then look for the records with a read_committed \
+         consumer. Cause: {}",
         cause_only(last_failure)
     )]
     OutcomeUnknown {

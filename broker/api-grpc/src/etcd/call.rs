@@ -72,8 +72,9 @@ impl TableCall {
             None if is_of_etcd => broker.tables.options.etcd_table.clone(),
             None => {
                 return Err(Status::invalid_argument(format!(
-                    "an etcd request on Raftline's gRPC listener must name a key-value table. Connect to the \
-                     --etcd listener instead, or name the table in the header {TABLE_HEADER}"
+                    "this is Raftline's gRPC port, not its etcd port. Connect to the address that the \
+                     broker's --etcd flag sets. To use this port, name a table from `raftline table list` \
+                     in the header {TABLE_HEADER}"
                 )));
             }
         };

@@ -54,9 +54,8 @@ pub(super) fn of_table(error: TableError) -> Status {
         ),
         TableError::TooManyOperations => invalid(
             "etcdserver: too many operations in txn request",
-            "the transaction is too large: split it. The limits are 128 comparisons, 128 operations on \
-             success and 128 on failure. Including nested transactions, it may have 1,024 comparisons and \
-             operations in total",
+            "the transaction has too many comparisons or operations, so split it. Its compare, success and \
+             failure lists may have 128 entries each, or fewer if it nests transactions",
         ),
         TableError::DuplicateKey => invalid(
             "etcdserver: duplicate key given in txn request",
@@ -78,17 +77,16 @@ pub(super) fn of_table(error: TableError) -> Status {
         ),
         TableError::QuotaExceeded => exhausted(
             NO_SPACE,
-            "the write would exceed the table's quota: delete keys, or raise the topic config \
+            "the write would exceed the table's quota. Delete keys, or raise the topic config \
              raftline.table.quota.bytes",
         ),
-        TableError::DiskFull => exhausted(
-            NO_SPACE,
-            "the write was rejected, because the disk of the table's leader is full: free some space",
-        ),
+        TableError::DiskFull => {
+            exhausted(NO_SPACE, "the disk of the table's leader is full. Free some disk space")
+        }
         TableError::MemoryFull => exhausted(
             NO_SPACE,
-            "the write was rejected, because the broker that leads the table has reached its memory limit \
-             for tables: delete keys, or raise --table-memory",
+            "the broker that leads the table has used up its memory for tables. Delete keys, or raise \
+             --table-memory",
         ),
         TableError::LeaseNotFound => (
             Code::NotFound,
@@ -107,11 +105,13 @@ pub(super) fn of_table(error: TableError) -> Status {
         ),
         TableError::ChangeTooLarge => invalid(
             TOO_LARGE,
-            "one request may change at most 10 MiB, counting 100 bytes extra for each key: delete smaller ranges",
+            "it changes too much data at once. Delete smaller ranges, or write fewer keys per request. The \
+             limit is 10 MiB, including 100 bytes of overhead per key",
         ),
         TableError::LeaseFull => invalid(
             TOO_LARGE,
-            "one lease may hold at most 8 MiB of keys, counting 100 bytes extra for each: use more leases",
+            "too many keys are attached to the lease. Spread them over more leases. The limit is 8 MiB of \
+             key names, including 100 bytes of overhead per key",
         ),
         TableError::ResponseTooLarge => {
             let text = "the response would exceed 64 MiB: set a limit, or read a smaller range";
@@ -128,8 +128,9 @@ pub(crate) fn of_opening(name: &str, error: OpenError) -> Status {
             Code::FailedPrecondition,
             "etcdserver: not capable",
             &format!(
-                "the table name `{shown}` belongs to an ordinary topic or to a table of another kind (etcd \
-                 or Redis). Choose a table from `raftline table list`"
+                "`{shown}` is an ordinary topic, or the wrong kind of table. Redis commands need a Redis \
+                 table; other requests need an etcd table. `raftline table list` shows the tables and their \
+                 kinds"
             ),
         ),
         OpenError::Topic(TopicError::Unknown) => status(
@@ -141,7 +142,11 @@ pub(crate) fn of_opening(name: &str, error: OpenError) -> Status {
         OpenError::Topic(TopicError::Refused(refused))
             if !matches!(refused.reason, Reason::NotLeader | Reason::Busy | Reason::OutcomeUnknown) =>
         {
-            let text = format!("the topic that stores table `{shown}` cannot be created: {}", refused.text);
+            let hint = match refused.reason {
+                Reason::InvalidReplication => ". For fewer replicas, lower --default-replication",
+                _ => "",
+            };
+            let text = format!("table `{shown}` cannot be created. Cause: {}{hint}", refused.text);
             status(Code::FailedPrecondition, &text, &text)
         }
         OpenError::Topic(why) => status(Code::Unavailable, NO_LEADER, &no_topic(name, why).message),
@@ -171,7 +176,7 @@ pub(crate) fn of_receiving(refusal: Status) -> Status {
 }
 
 pub(super) fn stopping() -> Status {
-    status(Code::Unavailable, "etcdserver: server stopped", "the broker is stopping: use another broker")
+    status(Code::Unavailable, "etcdserver: server stopped", "the broker is stopping")
 }
 
 /// Returns the error for an answer of the wrong type, which only a bug can cause.

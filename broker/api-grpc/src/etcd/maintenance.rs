@@ -54,7 +54,8 @@ impl Maintenance for EtcdService {
         let (call, alarm) = TableCall::open(&self.0, request, DESCRIBE).await?;
         if alarm.action == ACTIVATE {
             return Err(Status::unimplemented(
-                "activating an etcd alarm is not supported. To stop a table from growing, lower its quota",
+                "activating an etcd alarm is not supported. To stop the data from growing, lower the config \
+                 raftline.table.quota.bytes of the topic that stores it",
             ));
         }
         Ok(Response::new(AlarmResponse { header: call.header(0) }))

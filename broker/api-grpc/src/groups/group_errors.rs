@@ -53,7 +53,10 @@ pub(super) fn refusal(group: &str, found: &GroupError) -> Error {
         ),
         GroupError::StaleMemberEpoch | GroupError::RebalanceInProgress => error(
             ErrorCode::StaleMemberEpoch,
-            format!("the member epoch in group `{group}` is stale: send a heartbeat, then try again"),
+            format!(
+                "the request has an outdated member epoch for group `{group}`. Send a heartbeat, then try \
+                 again with the epoch that it returns"
+            ),
         ),
         GroupError::GroupMaxSizeReached | GroupError::InvalidCommitOffsetSize => {
             error(ErrorCode::LimitExceeded, format!("group `{group}`: {}", found.message()))

@@ -48,8 +48,8 @@ fn no_group_coordinators(missing: usize) -> Error {
     errors::error(
         ErrorCode::NotCoordinator,
         format!(
-            "the list of groups is incomplete: {missing} partitions of the consumer offsets topic have no \
-             available coordinator. Check `raftline cluster health`, then try again"
+            "no coordinator is available for some groups ({missing} of the partitions of \
+             __consumer_offsets). Check `raftline cluster health`, then try again"
         ),
     )
 }

@@ -83,10 +83,7 @@ pub(super) fn producer(
     };
     Err(errors::error(
         ErrorCode::InvalidBatch,
-        format!(
-            "the batch for {place} was rejected, because \
-        {cause}"
-        ),
+        format!("the batch for {place} was rejected, because {cause}"),
     ))
 }
 

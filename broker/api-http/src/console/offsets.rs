@@ -64,7 +64,7 @@ pub(super) async fn preview_reset(viewer: &Viewer, query: &ViewQuery) -> ViewRes
     if rows.is_empty() {
         let has_partition = |only| topics.iter().any(|topic| only < topic.partitions.len());
         return Err(not_found(if topics.is_empty() {
-            "nothing can be reset, because the group has no committed offsets: choose a topic"
+            "the group has no committed offsets yet, so choose the topic for which to set them"
         } else if query.partition.is_none_or(has_partition) {
             "no offsets can be shifted, because the group has no committed offsets in the chosen partitions"
         } else {

@@ -89,8 +89,8 @@ pub(super) async fn records(viewer: &Viewer, query: &mut ViewQuery) -> ViewResul
     }
     if !query.filter.is_empty() && matches!(beginning, BrowseFrom::Last(1..)) {
         remarks.push(format!(
-            "Only the newest page was searched: the last {records_max} offsets of each partition. To \
-             search all records, start at the oldest record (from=start)."
+            "Only the last {records_max} offsets of each partition were searched. To search all records, \
+             set From to Oldest (from=start in the HTTP API)."
         ));
     }
     let (outlook, mut by_leader) = (viewer.broker.liveness.snapshot(), BTreeMap::<_, VecDeque<_>>::new());
@@ -275,8 +275,11 @@ async fn scan_first(
         records_max: scans.iter().map(PartitionScan::records_needed).max().unwrap_or(0),
         only_committed: scans[0].only_committed,
     };
+    let leader = leader.ok_or(
+        "the partition has no leader. Try again shortly. If this persists, run `raftline cluster health`",
+    )?;
     let (excerpts, batches): (Vec<Result<Excerpt, String>>, _) =
-        viewer.broker.inspection.inquire(leader.ok_or("the partition has no leader")?, inquiry).await?;
+        viewer.broker.inspection.inquire(leader, inquiry).await?;
     if !(1..=scans.len()).contains(&excerpts.len()) {
         return Err(
             "internal error. Reload the page. If this repeats, please report it with `raftline debug \

@@ -48,8 +48,8 @@ impl Console {
         let lacks_token =
             session.as_ref().is_some_and(|it| !it.csrf_token.is(header("x-csrf-token").as_bytes()));
         if !request.method().is_safe() && lacks_token {
-            let why =
-                "the request was rejected because it lacks this session's CSRF token: load the console again";
+            let why = "nothing was changed, because this page does not match your current login (wrong or missing \
+                 CSRF token). Reload the page, then try again";
             return Err(HttpError::new(StatusCode::FORBIDDEN, 40301, why));
         }
         Ok(session)

@@ -7,7 +7,7 @@ use crate::limits::{INQUIRY_WAIT, LOCK_KEYS_MAX, ROWS_MAX, TABLE_VALUE_BYTES_MAX
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use raftline_machines::redis::commands;
-use raftline_machines::tables::{Operation as TableOperation, Outcome};
+use raftline_machines::tables::{Operation as TableOperation, Outcome, TableError};
 use raftline_proto::access::{Operation, QuotaKind};
 use raftline_proto::etcdserverpb::{LeaseLeasesRequest, LeaseTimeToLiveRequest, RangeRequest, RangeResponse};
 use raftline_proto::resp::reply::{RedisReply, decode_replies};
@@ -226,8 +226,12 @@ async fn ask(
         ))
     })?;
     let answer = Box::pin(broker.tables.ask(group, request, None)).await;
-    answer.map_err(|error| {
-        unavailable(format!("the table could not be read ({}): try again", error.as_str_name()))
+    answer.map_err(|error| match error {
+        TableError::Unavailable | TableError::OutcomeUnknown => unavailable(
+            "the table could not be read, because no leader of it answered. Try again. If this persists, run \
+             `raftline cluster health`",
+        ),
+        _ => unavailable(format!("the table could not be read ({}): try again", error.as_str_name())),
     })
 }
 

@@ -143,8 +143,8 @@ pub(super) async fn subject(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
 pub(super) async fn schema(Viewer { broker, context, .. }: &Viewer, query: &ViewQuery) -> ViewResult {
     let id = query.number.and_then(|id| id.try_into().ok()).map(SchemaId).ok_or_else(|| {
         not_found(
-            "the request has no valid schema id: set the query parameter \
-            number=SCHEMA_ID",
+            "no schema was found, because the query parameter `number` is missing or is not a schema id. \
+             For schema 42, use number=42",
         )
     })?;
     broker.admission.require_schema(context, [("", id)])?;

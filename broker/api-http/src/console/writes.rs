@@ -63,8 +63,12 @@ pub(super) async fn produce(Action(viewer, query): Action, body: Body<NewRecord>
         BatchRefusal::OverBudget => unavailable(OVER_BUDGET),
     })?;
     let leader = by_leader(&viewer, [partition]).into_keys().next();
-    let leader =
-        leader.ok_or_else(|| unavailable("the record was not produced: the partition has no leader"))?;
+    let leader = leader.ok_or_else(|| {
+        unavailable(
+            "the record was not produced: the partition has no leader. Try again shortly. If this persists, \
+             run `raftline cluster health`",
+        )
+    })?;
     let append =
         Inquiry::Append { topic: query.name, group: partition.group.0, batch: STANDARD.encode(&batch) };
     match forward::<WriteOutcome>(&viewer, leader, append).await.flatten() {

@@ -118,8 +118,8 @@ pub(super) async fn set_config(
                     .to_owned()
             }
             name => format!(
-                "`{name}` cannot be set here: the supported settings are compatibility, compatibilityGroup, \
-                 normalize and validateNewSchemas"
+                "Raftline does not support the setting `{name}`. The supported settings are compatibility, \
+                 compatibilityGroup, normalize and validateNewSchemas"
             ),
         };
         return Err(HttpError::unprocessable(42205, text));
