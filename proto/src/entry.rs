@@ -335,7 +335,7 @@ const fn kind_description(kind: EntryKind) -> &'static str {
         EntryKind::Membership => "a list of replicas",
         EntryKind::Metadata => "a change to the cluster's metadata",
         EntryKind::Command => "a log maintenance command",
-        EntryKind::Gap => "a placeholder for entries that compaction removed",
+        EntryKind::Gap => "the list of compacted entries",
         EntryKind::Snapshot => "a part of a metadata snapshot",
     }
 }
@@ -359,8 +359,7 @@ impl core::fmt::Display for EntryError {
             Self::Magic { .. } => write!(formatter, "found unrecognisable bytes where an entry should start"),
             Self::Version { found } => write!(
                 formatter,
-                "an entry has the unknown format version {found}; if a newer Raftline wrote this log, use \
-                 that version instead"
+                "an entry has the unknown format version {found}, which a newer Raftline may have written"
             ),
             Self::Kind { found } => {
                 write!(formatter, "an entry's header is corrupt, with the unknown entry type {found}")
@@ -368,17 +367,18 @@ impl core::fmt::Display for EntryError {
             Self::Id { found } => {
                 write!(
                     formatter,
-                    "an entry's header is corrupt, with the impossible Raft position index {}, term {}",
+                    "an entry's header is corrupt: index {} with term {} is not possible",
                     found.index, found.term
                 )
             }
-            Self::PayloadTooLarge { found } => write!(
-                formatter,
-                "an entry has the impossible size of \
-             {found} bytes"
-            ),
+            Self::PayloadTooLarge { found } => {
+                write!(formatter, "an entry has the impossible size of {found} bytes")
+            }
             Self::RecordCount { found, .. } => {
-                write!(formatter, "an entry's header is corrupt, with the impossible record count {found}")
+                write!(
+                    formatter,
+                    "an entry's header is corrupt: an entry of its type cannot have {found} records"
+                )
             }
             Self::Crc { stored, computed } => {
                 write!(formatter, "checksum mismatch: {stored:08x} stored, {computed:08x} computed")
@@ -395,7 +395,7 @@ impl core::fmt::Display for EntryError {
             Self::Payload { kind, reason } => {
                 corrupt(formatter, format_args!("in {}, {reason}", kind_description(*kind)))
             }
-            Self::Batch(reason) => corrupt(formatter, format_args!("{reason}")),
+            Self::Batch(reason) => corrupt(formatter, format_args!("{reason:#}")),
             Self::Stamp { id, what, header, batch } => corrupt(
                 formatter,
                 format_args!(

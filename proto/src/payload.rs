@@ -561,7 +561,7 @@ fn check_membership(membership: &Membership) -> Result<(), PayloadError> {
         return Err(PayloadError::Order { what: "replicas" });
     }
     if learners.iter().any(|node| voters.binary_search(node).is_ok()) {
-        return Err(PayloadError::Order { what: "voters and learners together" });
+        return Err(PayloadError::Order { what: "the broker ids" });
     }
     Ok(())
 }

@@ -137,7 +137,7 @@ fn an_unordered_or_oversized_membership_cannot_be_encoded() {
     assert_eq!(refused(&[2, 1], &[]), PayloadError::Order { what: "replicas" });
     assert_eq!(refused(&[1, 1], &[]), PayloadError::Order { what: "replicas" });
     assert_eq!(refused(&[1], &[3, 2]), PayloadError::Order { what: "replicas" });
-    assert_eq!(refused(&[1, 2], &[2]), PayloadError::Order { what: "voters and learners together" });
+    assert_eq!(refused(&[1, 2], &[2]), PayloadError::Order { what: "the broker ids" });
     let ten: Vec<u32> = (1..=10).collect();
     assert_eq!(refused(&ten, &[]), PayloadError::Limit { what: "voters", found: 10, max: 9 });
     let learners: Vec<u32> = (20..270).collect();
@@ -253,7 +253,7 @@ fn commands_match_the_layout() {
     let unknown = Command::decode(&[1, 0, 7]).unwrap_err();
     assert_eq!(
         unknown.to_string(),
-        "this version of Raftline cannot read log maintenance commands of type 7. Run a newer Raftline"
+        "the data is in a newer format that this version cannot read (command type 7). Run a newer Raftline"
     );
 }
 

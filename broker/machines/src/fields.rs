@@ -276,7 +276,8 @@ impl From<CursorError> for RecordError {
 pub(crate) fn unreadable(detail: impl fmt::Display) -> alloc::string::String {
     alloc::format!(
         "its stored data is corrupt or comes from a newer Raftline. If other brokers run a newer version, \
-         upgrade this one. Otherwise report this with `raftline debug bundle` (detail for developers: {detail})"
+         upgrade this one. Otherwise report this with `raftline debug bundle` (detail for developers: \
+         {detail})"
     )
 }
 
@@ -287,15 +288,15 @@ impl fmt::Display for RecordError {
             Self::Kind { found } => {
                 write!(
                     formatter,
-                    "a stored coordinator record has the unknown kind {found}: run a newer \
-                    Raftline"
+                    "its stored data is in a newer format (unknown kind {found}): run a newer Raftline on \
+                     this broker"
                 )
             }
             Self::Version { found } => {
                 write!(
                     formatter,
-                    "a stored coordinator record has the unknown version {found}: run a \
-                    newer Raftline"
+                    "its stored data is in a newer format (unknown version {found}): run a newer Raftline \
+                     on this broker"
                 )
             }
             Self::Tag { found } => formatter.write_str(&unreadable(format_args!("unknown tag {found}"))),

@@ -78,7 +78,9 @@ impl State for Transactions {
     }
 
     fn restore(&mut self, _: &[u8]) -> Result<u64, String> {
-        Err("its log has a snapshot, which this version cannot read: run a newer Raftline".into())
+        Err("its stored data is in a format that this version cannot read: run a newer Raftline on this \
+            broker"
+            .into())
     }
 
     fn note_gap(&mut self) {

@@ -23,8 +23,8 @@ pub struct Incompatibility {
 /// The error for a comparison that exceeds its work or depth limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the schema is too complex or too deeply nested to be checked against the subject's earlier \
-         versions. Simplify it, or set the subject's compatibility to NONE"
+    "the schema is too complex or too deeply nested to be checked against the subject's earlier versions. \
+     Simplify it, or set the subject's compatibility to NONE"
 )]
 pub struct TooComplex;
 

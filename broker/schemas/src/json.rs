@@ -170,7 +170,10 @@ fn check(schema: &Value, draft: Draft) -> Result<(), SchemaError> {
     checked.map_err(|error| {
         let text = error.to_string();
         let shown: String = text.chars().take(ERROR_CHARACTERS_MAX).collect();
-        SchemaError::Invalid(format!("invalid JSON Schema at `{}`: {shown}", error.instance_path()))
+        SchemaError::Invalid(format!(
+            "invalid JSON Schema at `{}`: the value there is not allowed ({shown})",
+            error.instance_path()
+        ))
     })
 }
 

@@ -181,7 +181,11 @@ impl AuditLog {
             0 => String::new(),
             count => format!(" (earlier events that were not logged: {count})"),
         };
-        let why = (!why.is_empty()).then(|| format!("{why:.255}"));
+        let why = if why.is_empty() && matches!(outcome, Outcome::WouldBeDenied) {
+            Some(format!("{} is not authorized for `{action}` on {resource:.255}", request.principal))
+        } else {
+            (!why.is_empty()).then(|| format!("{why:.255}"))
+        };
         tracing::warn!(why, %event, "{summary}{omitted}");
         self.enqueue(event, outcome);
     }

@@ -33,8 +33,8 @@ pub enum BatchRefusal {
 }
 
 /// The message for [`BatchRefusal::Undecided`].
-pub const SCHEMAS_UNDECIDED: &str = "nothing was appended, because this broker cannot check at the moment \
-    whether the records' schemas are registered, as the topic requires. Try again";
+pub const SCHEMAS_UNDECIDED: &str = "nothing was appended, because the topic requires schema validation, \
+    and this broker cannot reach the controller to look up the schemas. Try again";
 
 /// The message for [`BatchRefusal::OverBudget`].
 pub const OVER_BUDGET: &str = "nothing was appended from this batch, because the request's batches \

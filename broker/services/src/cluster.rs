@@ -181,9 +181,9 @@ impl Cluster {
             failed => {
                 self.forwarder.forget(node);
                 let status = failed.and_then(Result::err);
-                let why = status.as_ref().map_or("the broker is down", |status| status.message());
-                tracing::debug!(%node, why, "the controller did not respond, so a metadata change may or may not have \
-         taken effect");
+                let status = status.as_ref().map_or("no response", |status| status.message());
+                tracing::debug!(%node, status, "the controller did not respond, so a metadata change may or \
+                    may not have taken effect");
                 Err(ControllerError::OutcomeUnknown.into())
             }
         }
@@ -349,7 +349,8 @@ impl Cluster {
                 tracing::warn!(
                     why = refused.text,
                     topic = topic.name,
-                    "failed to create an internal topic: features that depend on it are unavailable"
+                    "failed to create an internal topic, so requests that need it fail. Fix the cause, and \
+                     the next such request creates the topic"
                 );
             } else {
                 tracing::debug!(

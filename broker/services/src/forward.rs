@@ -118,21 +118,14 @@ impl Forwarder {
         node: NodeId,
         inquiry: &Inquiry,
     ) -> Result<(T, Vec<Bytes>), String> {
-        let down = || {
-            format!(
-                "broker {node} is down. Try again when it is back or another broker has \
-         taken over"
-            )
-        };
+        let down =
+            || format!("broker {node} is down. Try again when it is back or another broker has taken over");
         let asked = async {
             if !self.view.is_alive(node) {
                 return Err(down());
             }
             let other = self.connection(node).await.map_err(|_| {
-                format!(
-                    "the connection to broker {node} \
-             failed. Check the network between the brokers"
-                )
+                format!("the connection to broker {node} failed. Check the network between the brokers")
             })?;
             let answer = self.unless_down(node, other.inspect(json_text(inquiry))).await;
             answer.ok_or_else(down)?.map_err(|status| status.message().to_owned())

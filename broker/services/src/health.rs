@@ -129,9 +129,9 @@ impl Health {
         warnings.extend(self.tables.warnings());
         if self.audit.is_stalled() {
             warnings.push(format!(
-                "audit events cannot be written to the topic {}, so they are queued in memory. Check that \
-                 a majority of the topic's replicas is up. After an upgrade, also check that `raftline \
-                 cluster upgrade status` shows feature level {ACCESS_LEVEL} or higher",
+                "audit events cannot be written to the topic {}, so they are queued in memory. Check that a \
+                 majority of the topic's replicas is up. If the cluster was upgraded from below feature \
+                 level {ACCESS_LEVEL}, finish the upgrade with `raftline cluster upgrade finalize`",
                 AUDIT.name
             ));
         }
@@ -196,17 +196,23 @@ impl Health {
         }
         last.dedup();
         majority.dedup();
-        let told =
-            |places: &[String], why: &str| (!places.is_empty()).then(|| format!("{why}: {}", named(places)));
-        let last = told(&last, "no other broker has an online, in-sync voting replica of these partitions");
-        let majority = told(
+        let reason = |partitions: &[String], why: &str, advice: &str| {
+            (!partitions.is_empty()).then(|| format!("{why}: {}. {advice}", named(partitions)))
+        };
+        let last = reason(
+            &last,
+            "no other broker has an online, in-sync voting replica of these partitions",
+            "Stopping this broker makes them unavailable",
+        );
+        let majority = reason(
             &majority,
             "without this broker there would be no majority of in-sync voting replicas for these partitions",
+            "Wait until their other replicas are up and in sync",
         );
-        let unknown = told(
+        let unknown = reason(
             &unknown,
-            "try again shortly, and run `raftline cluster health` if this \
-         persists. No leader has reported its in-sync replicas yet for these partitions",
+            "no leader has reported its in-sync replicas yet for these partitions",
+            "Try again shortly, and run `raftline cluster health` if this persists",
         );
         last.into_iter().chain(majority).chain(unknown).collect()
     }

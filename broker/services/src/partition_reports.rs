@@ -27,7 +27,8 @@ async fn deliver(cluster: Arc<Cluster>, report: ControllerCommand) {
     {
         tracing::info!(
             partition = format!("{}/{index}", topic.name),
-            "rebuilding the replica from the other replicas"
+            "rebuilding the replica from the other replicas, because this broker's copy was corrupt or \
+             outdated. No action is needed"
         );
     }
     let (partition, change) = describe(&cluster, &report);
@@ -38,8 +39,8 @@ async fn deliver(cluster: Arc<Cluster>, report: ControllerCommand) {
                 tracing::debug!(
                     partition,
                     why = refused.text,
-                    "the request to {change} has not reached the \
-                     controller yet: retrying"
+                    ?report,
+                    "the request to {change} has not reached the controller yet: retrying"
                 );
                 tokio::time::sleep(RETRY_WAIT).await;
             }
@@ -47,8 +48,9 @@ async fn deliver(cluster: Arc<Cluster>, report: ControllerCommand) {
                 tracing::warn!(
                     partition,
                     why = refused.text,
-                    "the controller rejected this broker's request to {change}. The partition's repair or \
-                     reassignment may stall: check it with `raftline cluster health`"
+                    ?report,
+                    "the controller rejected this broker's request to {change}. The request is not \
+                     repeated. Check the partition's replicas with `raftline partition describe`"
                 );
                 return;
             }

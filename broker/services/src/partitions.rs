@@ -64,7 +64,8 @@ impl<'a> Writable<'a> {
             Err(format!("`{name}` is an internal topic: only brokers can write to it"))
         } else if is_table(&topic.configs) {
             Err(format!(
-                "`{name}` is a table, so its records are read-only: change it with `raftline table put`, or through the table's own API"
+                "`{name}` is a table of keys and values, so its records are read-only: change it with \
+                 `raftline table put`, or with an etcd or Redis client"
             ))
         } else {
             Ok(Self(topic))
@@ -472,7 +473,7 @@ fn fetch_error(reply: OutReply) -> FetchError {
 
 fn unexpected(reply: &OutReply) {
     tracing::error!(
-        developer_detail = ?reply,
+        ?reply,
         "internal error: one request failed, because a partition returned an unexpected reply. Please \
          report this bug with `raftline debug bundle`"
     );

@@ -129,8 +129,9 @@ impl RecoveryCheck {
         let leader = copies.iter().find(|(_, copy)| matches!(copy, CopyState::Readable { leads: true, .. }));
         let reason = match leader.filter(|_| !is_recovering) {
             Some((node, _)) => format!(
-                "broker {node} leads it, so it should need no recovery. If it \
-             stays unavailable, run the command again from a machine that can reach that broker"
+                "broker {node} leads it, and only a partition without a leader needs recovery. The command \
+                 probably could not reach that broker: check the connection from this machine, then run it \
+                 again"
             ),
             None => better_copy(&copies, survivor)?,
         };
@@ -167,9 +168,9 @@ fn better_copy(copies: &BTreeMap<NodeId, CopyState>, survivor: NodeId) -> Option
     copies.iter().find_map(|(node, copy)| match copy {
         CopyState::Readable { last, .. } => (*last > kept).then(|| {
             format!(
-                "broker {node} has a more complete copy than the one that the \
-             command found, so records could be lost. Run the command again from a machine that can reach \
-             that broker"
+                "broker {node} has a more complete copy, whose extra records would be lost. The command \
+                 probably could not reach that broker: check the connection from this machine, then run it \
+                 again"
             )
         }),
         CopyState::Unknown => Some(format!(
@@ -178,9 +179,8 @@ fn better_copy(copies: &BTreeMap<NodeId, CopyState>, survivor: NodeId) -> Option
         )),
         CopyState::Unsupported => (kept == (0, 0)).then(|| {
             format!(
-                "broker {node} still has a usable copy \
-         that the command did not find, so records could be lost. Run the command again from a machine \
-         that can reach that broker"
+                "broker {node} still has a usable copy, whose records would be lost. The command probably \
+                 could not reach that broker: check the connection from this machine, then run it again"
             )
         }),
         CopyState::Unusable => None,

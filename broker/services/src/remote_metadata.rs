@@ -30,8 +30,8 @@ pub(crate) async fn follow_controller(view: Arc<NodeView>, forwarder: Arc<Forwar
                 Ok(_) => {}
                 Err(reason) => tracing::debug!(
                     reason,
-                    "failed to decode the controller's metadata: \
-                 keeping the previous metadata, and retrying"
+                    "failed to decode the controller's metadata: keeping the previous metadata, and \
+                     retrying"
                 ),
             }
         }
@@ -49,9 +49,9 @@ async fn read(forwarder: &Forwarder) -> Option<(Index, Vec<SnapshotPart>)> {
         failed => {
             forwarder.forget(node);
             let status = failed.and_then(Result::err);
-            let why = status.as_ref().map_or("the broker is down", |status| status.message());
-            tracing::debug!(%node, why, "the controller did not return its metadata: keeping the previous metadata, \
-         and retrying");
+            let status = status.as_ref().map_or("no response", |status| status.message());
+            tracing::debug!(%node, status, "the controller did not return its metadata: keeping the \
+                previous metadata, and retrying");
             None
         }
     }

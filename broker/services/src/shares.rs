@@ -254,8 +254,8 @@ fn not_leader() -> Failure {
 fn unexpected() -> Failure {
     Failure::new(
         Code::CoordinatorNotAvailable,
-        "the share group's coordinator sent a response that this \
-         broker does not understand, probably because they run different Raftline versions. Try again, \
-         and compare the versions with `raftline cluster nodes`",
+        "the share group's coordinator sent a response that this broker does not understand, probably \
+         because they run different Raftline versions. Try again, and compare the versions with `raftline \
+         cluster nodes`",
     )
 }

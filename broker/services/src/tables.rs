@@ -208,8 +208,7 @@ impl Tables {
             } else if status.is_nearly_full {
                 warnings.insert(format!(
                     "the table `{name}` has used over 90 % of its quota. A full table rejects new keys, \
-                     leases and \
-                     locks. Delete keys, or raise the topic config raftline.table.quota.bytes"
+                     leases and locks. Delete keys, or raise the topic config raftline.table.quota.bytes"
                 ));
             }
         }
@@ -236,7 +235,8 @@ fn replicas<M: TableMachine>(
     make: MachineFactory<M>,
 ) -> TableReplicas<M> {
     let pace = RuntimeConfig { append_timeout: APPEND_TIMEOUT, snapshot_after: u64::MAX };
-    let kind = MachineKind { name: "table", is_bound_to, follows_topics: false, caller: None, pace, make };
+    let kind =
+        MachineKind { name: "key-value table", is_bound_to, follows_topics: false, caller: None, pace, make };
     TableReplicas {
         machines: Arc::new(Machines::new(EngineHandles::of(node), kind, threads)),
         router: Arc::clone(router),

@@ -122,8 +122,7 @@ fn rule(text: &str) -> Result<(Rule, &str), String> {
         Some(("U", rest)) => (str::to_uppercase, rest),
         _ => (str::to_owned, rest),
     };
-    let invalid =
-        |error: String| format!("a valid Java regular expression in place of `{pattern}` ({error})");
+    let invalid = |error: String| format!("a supported Java regular expression, not `{pattern}`: {error}");
     let compile = |translated: &str| {
         let built = RegexBuilder::new(translated).backtrack_limit(BACKTRACKS_MAX).build();
         built.map_err(|error| invalid(error.to_string()))
@@ -151,7 +150,8 @@ fn up_to_slash(text: &str) -> Option<(&str, &str)> {
 fn template(replacement: &str, pattern: &Regex) -> Result<Vec<TemplatePart>, String> {
     let invalid = || {
         format!(
-            r"a replacement in which each $ refers to a group of the pattern, as $1 or ${{name}}, unlike `{replacement}` (write \$ for a dollar sign)"
+            "each $ in the replacement `{replacement}` to refer to a group that the pattern has. Write $1 \
+             or ${{name}} for a group, and \\$ for a dollar sign"
         )
     };
     let (mut parts, mut characters) = (Vec::new(), replacement.chars().peekable());

@@ -77,11 +77,7 @@ impl Resolver {
         let outcome = async {
             let mut pending = pending?;
             let outcome = pending.wait_for(Option::is_some).await.ok().and_then(|outcome| outcome.clone());
-            outcome.unwrap_or_else(|| {
-                Err("the DNS look-up ended without a result because of an internal \
-             error"
-                    .to_owned())
-            })
+            outcome.unwrap_or_else(|| Err("an internal error ended the DNS look-up".to_owned()))
         };
         let Some(last) = last else { return outcome.await };
         if is_slow {
@@ -118,12 +114,7 @@ impl Resolver {
         std::thread::Builder::new()
             .name("dns".into())
             .spawn(move || drop(sender.send_replace(Some(resolver.run(&owned)))))
-            .map_err(|error| {
-                format!(
-                    "this process is out of threads or memory for the DNS look-up \
-             ({error})"
-                )
-            })?;
+            .map_err(|_| "this process is out of threads or memory")?;
         hosts.entry(name.to_owned()).or_default().pending = Some(receiver.clone());
         Ok(receiver)
     }
@@ -131,8 +122,11 @@ impl Resolver {
     /// Performs the blocking look-up and records its result.
     fn run(&self, name: &str) -> Outcome {
         let outcome = match (self.look_up)(name) {
-            Ok(found) if found.is_empty() => Err("the name has no address".to_owned()),
-            found => found.map_err(|error| error.to_string()),
+            Ok(found) if found.is_empty() => Err("DNS returned no IP address for that name".to_owned()),
+            // The standard library's prefix would repeat "cannot resolve".
+            found => {
+                found.map_err(|error| error.to_string().replace("failed to lookup address information: ", ""))
+            }
         };
         if let Some(host) = self.hosts().get_mut(name) {
             *host = Host { last: outcome.clone().ok().or(host.last.take()), ..Host::default() };
@@ -236,9 +230,13 @@ mod tests {
         for number in 0..LOOK_UPS_MAX {
             assert!(timeout(Duration::ZERO, resolver.resolve(&format!("host-{number}:1"))).await.is_err());
         }
-        assert!(resolver.resolve("another:1").await.unwrap_err().to_string().contains(
-            "other look-ups \
-         unanswered"
-        ));
+        assert!(
+            resolver
+                .resolve("another:1")
+                .await
+                .unwrap_err()
+                .to_string()
+                .contains("other look-ups unanswered")
+        );
     }
 }

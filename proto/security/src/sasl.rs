@@ -43,8 +43,8 @@ impl Mechanism {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SaslError {
     #[error(
-        "the login data is malformed. Check the client's authentication settings, or upgrade its library \
-         (detail for developers: expected {0})"
+        "the login data is malformed: expected {0}. Check the client's authentication settings, or upgrade \
+         its library"
     )]
     Malformed(&'static str),
     #[error("SASL channel binding is not supported: turn it off in the client")]
@@ -64,7 +64,8 @@ pub enum SaslError {
     #[error("wrong user name or password")]
     WrongPassword,
     #[error(
-        "SCRAM login failed: the broker could not prove that it knows this user's password, so it may be an impostor"
+        "SCRAM login failed: the broker could not prove that it knows this user's password, so it may be an \
+         impostor. Check that the address leads to your cluster"
     )]
     WrongServer,
 }
@@ -96,9 +97,7 @@ impl Evidence {
             [_, user, password] if !user.is_empty() && !password.is_empty() => {
                 Ok(Self::Password { user: user.to_owned(), password: Secret::new(password) })
             }
-            _ => Err(SaslError::Malformed(
-                "an authorization id, a user and a password, separated by zero bytes",
-            )),
+            _ => Err(SaslError::Malformed("a non-empty user name and password in the SASL PLAIN format")),
         }
     }
 
@@ -163,8 +162,7 @@ pub(crate) fn unescape(escaped: &str) -> Result<String, SaslError> {
     let name = escaped.replace("=2C", ",").replace("=3D", "=");
     if name.is_empty() || escape(&name) != escaped {
         return Err(SaslError::Malformed(
-            "a non-empty user name, with commas and equals signs escaped as \
-         in RFC 5802",
+            "a non-empty user name, with commas and equals signs escaped as in RFC 5802",
         ));
     }
     Ok(name)

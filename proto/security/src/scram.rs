@@ -109,7 +109,8 @@ impl ScramServer {
     /// # Errors
     /// Fails if the proof is wrong, or belongs to another exchange.
     pub fn finish(&self, message: &[u8]) -> Result<String, SaslError> {
-        const MALFORMED: SaslError = SaslError::Malformed("a final SCRAM message that matches the first one");
+        const MALFORMED: SaslError =
+            SaslError::Malformed("the second step of the SCRAM login that the client began");
         let Self { mechanism, credential, .. } = self;
         let (signed, proof) = text(message)?.rsplit_once(",p=").ok_or(MALFORMED)?;
         let [binding, nonce] = attributes(signed, ["c=", "r="]).ok_or(MALFORMED)?;

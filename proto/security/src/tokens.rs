@@ -27,7 +27,10 @@ pub struct TokenRules {
 pub enum TokenError {
     #[error("the token is not a signed JWT")]
     Malformed,
-    #[error("the token is signed by a key that the issuer has not published")]
+    #[error(
+        "the token is signed by a key that the broker does not know. Get a new token, and check that the \
+         broker's oauth-jwks has the issuer's current keys"
+    )]
     UnknownKey,
     #[error("the token's signature is wrong")]
     Signature,
@@ -80,7 +83,9 @@ impl KeySet {
         let text = crate::text::decode(json).map_err(|error| error.to_string())?;
         let set: Value = serde_json::from_str(&text)
             .map_err(|error| format!("expected a JWKS, but this is not valid JSON: {error}"))?;
-        let keys = set["keys"].as_array().ok_or("expected a JWKS, with a list `keys`")?;
+        let keys = set["keys"]
+            .as_array()
+            .ok_or("expected a JWKS (JSON Web Key Set), but the JSON has no `keys` array")?;
         Ok(Self(keys.iter().filter_map(PublishedKey::of).collect()))
     }
 

@@ -25,8 +25,8 @@ use x509_cert::{Certificate, Version};
 
 /// The explanation for rejecting a client's version 1 certificate. It is short enough for an audit event.
 pub const VERSION_1_CLIENT: &str = "X.509 version 1 certificates cannot be verified. Ask the owner of your \
-     CA to reissue it with: openssl x509 -req -in client.csr -CA ca.pem -CAkey ca.key -days 365 \
-     -extfile <(echo basicConstraints=CA:FALSE) -out client.pem";
+    CA to reissue it with: openssl x509 -req -in client.csr -CA ca.pem -CAkey ca.key -days 365 -extfile \
+    <(echo basicConstraints=CA:FALSE) -out client.pem";
 
 /// The certificates that one end of a connection trusts.
 #[derive(Debug)]
@@ -88,7 +88,7 @@ impl TrustStore {
         if is_version_1(certificate) {
             return Err(explained(format!(
                 "the server's certificate is X.509 version 1, which cannot be verified. Add that \
-                 certificate itself to the trust file (the file of trusted certificates), or {REISSUE_SERVER}"
+                 certificate itself to the trust file, or {REISSUE_SERVER}"
             )));
         }
         reject_ca(certificate, "server")?;
@@ -285,8 +285,8 @@ fn reject_ca(certificate: &[u8], side: &str) -> Result<(), Error> {
         return Ok(());
     }
     Err(explained(format!(
-        "the {side}'s certificate is not trusted. It is self-signed or marked as a CA (CA:TRUE), so it \
-         must itself be listed among the trusted certificates, but it is not in the trust file"
+        "the {side}'s certificate is self-signed or marked as a CA (CA:TRUE), and it is not in the trust \
+         file. Add that certificate itself to the file, or have a trusted CA reissue it with CA:FALSE"
     )))
 }
 

@@ -164,13 +164,15 @@ impl From<CursorError> for RecordError {
     }
 }
 
-const ENCODER_ADVICE: &str = "The producer probably encoded it wrongly: upgrade or fix its client library";
+const ENCODER_ADVICE: &str = ". The producer probably encoded it wrongly: upgrade or fix its client library";
 
+/// The alternate form (`{:#}`) omits the advice for producers, which does not apply to a stored batch.
 impl fmt::Display for BatchError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let advice = if formatter.alternate() { "" } else { ENCODER_ADVICE };
         match self {
             Self::Truncated { needed, available } => {
-                write!(formatter, "truncated record batch: {needed} bytes needed, {available} available")
+                write!(formatter, "the record batch is truncated: it has only {available} of {needed} bytes")
             }
             Self::Trailing { batch_bytes, available } => {
                 write!(
@@ -180,7 +182,10 @@ impl fmt::Display for BatchError {
                 )
             }
             Self::Length { found } => {
-                write!(formatter, "batch length {found} is too small for a batch header")
+                write!(
+                    formatter,
+                    "the batch is malformed: its length of {found} bytes is too small for a batch header"
+                )
             }
             Self::TooLarge { found, max } => {
                 write!(formatter, "record batch of {found} bytes exceeds the limit of {max}")
@@ -193,7 +198,10 @@ impl fmt::Display for BatchError {
                 )
             }
             Self::Crc { stored, computed } => {
-                write!(formatter, "batch checksum mismatch: {stored:08x} stored, {computed:08x} computed")
+                write!(
+                    formatter,
+                    "the batch is corrupt (checksum mismatch: {stored:08x} stored, {computed:08x} computed)"
+                )
             }
             Self::BaseOffset { found } => write!(
                 formatter,
@@ -223,7 +231,8 @@ impl fmt::Display for BatchError {
             }
             Self::Transactional => write!(
                 formatter,
-                "a transactional batch needs a producer id, and its request needs a transactional id"
+                "the batch is marked as transactional, but was not sent by a transactional producer: the \
+                 producer id or the transactional id is missing"
             ),
             Self::Marker => write!(formatter, "a stored transaction marker is corrupt"),
             Self::Attributes { found } => {
@@ -239,7 +248,7 @@ impl fmt::Display for BatchError {
                 )
             }
             Self::Record { reason: reason @ RecordError::AfterLast { .. }, .. } => {
-                write!(formatter, "the batch is malformed ({reason}). {ENCODER_ADVICE}")
+                write!(formatter, "the batch is malformed ({reason}){advice}")
             }
             Self::Record {
                 at,
@@ -249,7 +258,7 @@ impl fmt::Display for BatchError {
                     | RecordError::Trailing { .. }
                     | RecordError::OffsetDelta { .. }
                     | RecordError::HeaderCount { .. }),
-            } => write!(formatter, "record {at} of the batch is malformed ({reason}). {ENCODER_ADVICE}"),
+            } => write!(formatter, "record {at} of the batch is malformed ({reason}){advice}"),
             Self::Record { at, reason } => {
                 write!(formatter, "record {at} of the batch is invalid: {reason}")
             }
@@ -277,7 +286,10 @@ impl fmt::Display for RecordError {
             Self::OffsetDelta { found } => {
                 write!(formatter, "offset delta {found} does not match the record's position in the batch")
             }
-            Self::Timestamp => write!(formatter, "the record's timestamp does not fit in 64 bits"),
+            Self::Timestamp => write!(
+                formatter,
+                "the record's timestamp is too far from the batch's first timestamp, or out of range"
+            ),
             Self::TimestampRefused { found, first, last } => write!(
                 formatter,
                 "the record's timestamp {} is too far from the broker's time. The topic currently accepts \
@@ -302,8 +314,9 @@ impl fmt::Display for RecordError {
             ),
             Self::SchemaRefused { part, id, .. } => write!(
                 formatter,
-                "the record's {0} uses schema {id}, which is not registered under the subject that the topic \
-                 requires (confluent.{0}.subject.name.strategy). Register the schema under that subject first",
+                "the record's {0} uses schema {id}, which is not registered under the subject that the \
+                 topic requires. Register it under that subject: TOPIC-{0}, unless \
+                 confluent.{0}.subject.name.strategy is set",
                 part.name()
             ),
             Self::HeaderCount { found } => write!(formatter, "its header count of {found} is not valid"),

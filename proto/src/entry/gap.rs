@@ -178,12 +178,12 @@ fn decode_runs(header: &EntryHeader, payload: &[u8]) -> Result<Vec<Run>, Payload
     let (mut entries, mut offsets) = (0_u64, 0_u64);
     while !reader.is_empty() {
         let run = Run {
-            entries: bound("entries in one run of compacted entries", reader.varint()?, ENTRIES_MAX)?,
-            offsets: bound("offsets of one compacted entry", reader.varint()?, BATCH_RECORDS_MAX)?,
+            entries: bound("entries in one range", reader.varint()?, ENTRIES_MAX)?,
+            offsets: bound("records in one entry", reader.varint()?, BATCH_RECORDS_MAX)?,
         };
         if runs.len() == RUNS_MAX {
             return Err(PayloadError::Limit {
-                what: "runs of compacted entries",
+                what: "ranges",
                 found: RUNS_MAX as u64 + 1,
                 max: RUNS_MAX as u64,
             });

@@ -29,15 +29,9 @@ pub(super) fn put_access(writer: &mut Writer, record: &AccessRecord) -> Result<(
         }
         AccessRecord::Quota { entity, kind, rate } => {
             writer.u8(QUOTA);
-            for (what, part) in [
-                ("user name", &entity.user),
-                ("client id", &entity.client_id),
-                (
-                    "IP \
-             address",
-                    &entity.ip,
-                ),
-            ] {
+            for (what, part) in
+                [("user name", &entity.user), ("client id", &entity.client_id), ("IP address", &entity.ip)]
+            {
                 match part {
                     None => writer.u8(0),
                     Some(EntityName::Default) => writer.u8(1),

@@ -66,23 +66,19 @@ impl fmt::Display for PayloadError {
             Self::Command { found } => {
                 write!(
                     formatter,
-                    "this version of Raftline cannot read log maintenance commands of type {found}. Run a \
-                     newer Raftline"
+                    "the data is in a newer format that this version cannot read (command type {found}). \
+                     Run a newer Raftline"
                 )
             }
             Self::TrimReason { found } => {
                 write!(
                     formatter,
-                    "this version of Raftline cannot read record deletion commands with the reason code \
-                     {found}. Run a newer Raftline"
+                    "the data is in a newer format that this version cannot read (deletion reason {found}). \
+                     Run a newer Raftline"
                 )
             }
             Self::Gap { expected, found } => {
-                write!(
-                    formatter,
-                    "the header counts {expected} removed offsets, but the list of removed entries covers \
-                     {found} offsets"
-                )
+                write!(formatter, "the offsets add up to {found}, but the header says {expected}")
             }
             Self::Invalid { what } => write!(formatter, "invalid {what}"),
             Self::Malformed(error) => write!(formatter, "{error}"),
@@ -96,12 +92,9 @@ impl fmt::Display for PayloadError {
                 write!(formatter, "the {what} is {found}, but the limit is {max}")
             }
             Self::Order { what } => write!(formatter, "{what} are out of order or contain duplicates"),
-            Self::NoVoters => write!(formatter, "a Raft group's member list needs at least one voter"),
+            Self::NoVoters => write!(formatter, "there must be at least one voter"),
             Self::NoBatches { producer } => {
-                write!(
-                    formatter,
-                    "the stored state of idempotent producer {producer} is invalid: it lists no batch"
-                )
+                write!(formatter, "idempotent producer {producer} has no recorded batch")
             }
         }
     }

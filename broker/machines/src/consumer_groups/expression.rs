@@ -35,8 +35,8 @@ impl Expression {
         let expression = parse(&without_quotes(text))?;
         let too_large = || {
             format!(
-                "the expression is too complex: compiling it would exceed {EXPRESSION_AUTOMATON_BYTES_MAX} bytes \
-                 or take too long"
+                "the expression is too complex: compiling it would exceed {EXPRESSION_AUTOMATON_BYTES_MAX} \
+                 bytes. Use smaller repetition counts or fewer alternatives"
             )
         };
         let states = thompson::Config::new()
@@ -169,8 +169,8 @@ mod tests {
 
     #[test]
     fn oversized_expressions_are_rejected() {
-        let automaton = "the expression is too complex: compiling it would exceed 1048576 bytes \
-             or take too long";
+        let automaton = "the expression is too complex: compiling it would exceed 1048576 bytes. Use \
+            smaller repetition counts or fewer alternatives";
         let letters: String = ('a'..='z').flat_map(|letter| [letter, '*']).collect();
         for text in [
             "(a{1000}){1000}",

@@ -55,11 +55,8 @@ pub(super) fn check_name(what: &str, name: &str) -> Result<(), GroupError> {
 pub(super) fn check_optional_name(what: &str, config: &str, name: Option<&String>) -> Result<(), GroupError> {
     match name {
         Some(name) if name.is_empty() => Err(GroupError::InvalidRequest(
-            format!(
-                "the {what} is empty: give the consumer's {config} a \
-             value, or remove that config"
-            )
-            .into(),
+            format!("the {what} is empty: give the consumer's {config} a value, or remove that config")
+                .into(),
         )),
         Some(name) => check_name(what, name),
         None => Ok(()),
@@ -70,8 +67,8 @@ pub(super) fn check_optional_name(what: &str, config: &str, name: Option<&String
 pub(super) fn check_member_id(id: &str) -> Result<(), GroupError> {
     if id.len() > MEMBER_ID_BYTES_MAX {
         return Err(GroupError::InvalidRequest(
-            "the client sent a member id that is too long (over 1061 \
-         bytes). This is a bug in the client library: upgrade it"
+            "the client sent a member id that is too long (over 1061 bytes). This is a bug in the client \
+             library: upgrade it"
                 .into(),
         ));
     }

@@ -162,8 +162,7 @@ impl Groups {
                 }
                 found => {
                     return Err(crate::fields::unreadable(format_args!(
-                        "snapshot item of unknown kind \
-                     {found}"
+                        "snapshot item of unknown kind {found}"
                     )));
                 }
             }

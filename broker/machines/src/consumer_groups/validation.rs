@@ -111,15 +111,19 @@ fn check_consumer(beat: &ConsumerHeartbeat) -> Result<(), GroupError> {
     }
     match beat.member_epoch {
         0 => check_consumer_join(beat),
-        _ if beat.member_id.is_empty() => Err(GroupError::InvalidRequest("the member id is empty".into())),
+        _ if beat.member_id.is_empty() => Err(GroupError::InvalidRequest(
+            "the client sent a heartbeat without its member id. This is a bug in the client library: \
+             upgrade it"
+                .into(),
+        )),
         -2 if beat.instance_id.is_none() => Err(GroupError::InvalidRequest(
-            "member epoch -2 (a static member leaving temporarily) requires \
-                an instance id"
+            "the client tried to leave as a static member, but sent no instance id. This is a bug in the \
+             client library: upgrade it"
                 .into(),
         )),
         epoch if epoch < -2 => Err(GroupError::InvalidRequest(
-            "the client sent an invalid member epoch \
-         (less than -2). This is a bug in the client library: upgrade it"
+            "the client sent an invalid member epoch (less than -2). This is a bug in the client library: \
+             upgrade it"
                 .into(),
         )),
         _ => Ok(()),
@@ -128,11 +132,17 @@ fn check_consumer(beat: &ConsumerHeartbeat) -> Result<(), GroupError> {
 
 fn check_consumer_join(beat: &ConsumerHeartbeat) -> Result<(), GroupError> {
     if beat.rebalance_timeout_ms < 0 {
-        return Err(GroupError::InvalidRequest("a joining member must set its rebalance timeout".into()));
+        return Err(GroupError::InvalidRequest(
+            "the client tried to join without a rebalance timeout (max.poll.interval.ms). This is a bug in \
+             the client library: upgrade it"
+                .into(),
+        ));
     }
     if !beat.owned.as_ref().is_some_and(|owned| owned.values().all(BTreeSet::is_empty)) {
         return Err(GroupError::InvalidRequest(
-            "a joining member must send an empty list of owned partitions".into(),
+            "the client tried to join without the required empty list of owned partitions. This is a bug in \
+             the client library: upgrade it"
+                .into(),
         ));
     }
     if beat.subscribed_topics.is_none() && beat.subscribed_regex.is_none() {
@@ -151,16 +161,15 @@ fn check_subscription(beat: &ConsumerHeartbeat) -> Result<(), GroupError> {
     }
     if owned.clone().count() > ASSIGNED_TOPICS_MAX {
         return Err(GroupError::InvalidRequest(
-            "the client claims partitions of more than 12000 topics, \
-         which is more than a consumer can subscribe to. Restart the consumer, and upgrade its client \
-         library if this repeats"
+            "the client reports that it owns partitions of more than 12000 topics, which the broker never \
+             assigns. This is a bug in the client library: upgrade it"
                 .into(),
         ));
     }
     if owned.clone().any(|(_, partitions)| partitions.len() > ASSIGNED_PARTITIONS_MAX) {
         return Err(GroupError::InvalidRequest(
-            "the client claims more than 200000 partitions of one topic, which no topic can have. This is \
-             a bug in the client library: upgrade it"
+            "the client reports that it owns more than 200000 partitions of one topic, which no topic can \
+             have. This is a bug in the client library: upgrade it"
                 .into(),
         ));
     }

@@ -18,8 +18,8 @@ pub(super) const WRONG_TYPE: Failure =
     Cow::Borrowed("WRONGTYPE Operation against a key holding the wrong kind of value");
 
 pub(super) const CHANGE_TOO_LARGE: Failure = Cow::Borrowed(
-    "ERR nothing was changed, because one command or transaction may write at most 10 MiB, counting 100 \
-     bytes extra for each key or element. Change fewer elements at a time",
+    "ERR nothing was changed, because one command or transaction may write at most 10 MiB. Each key or \
+     element counts as its size plus 100 bytes. Change fewer elements at a time",
 );
 
 /// A store with its changes that have not been logged yet.

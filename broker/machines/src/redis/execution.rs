@@ -168,11 +168,11 @@ impl Region {
             "ERR the command failed without effect, because the reply would exceed 64 MiB. Read a smaller \
              range, or use the SCAN commands"
         } else if bytes > bytes_before && bytes > self.quota_bytes {
-            "OOM command not allowed, because the table would exceed its quota. Delete keys, or raise the topic config \
-             raftline.table.quota.bytes"
+            "OOM command not allowed, because the data would exceed its quota. Delete keys, or raise \
+             raftline.table.quota.bytes on the topic that stores them (the broker's --redis-table)"
         } else if bytes > bytes_before && !self.memory.allows(bytes) {
-            "OOM command not allowed, because the tables on the leader's broker have used up their memory. Delete keys, \
-             or raise --table-memory"
+            "OOM command not allowed, because the broker that leads this key's partition has used up its \
+             memory for Redis and etcd keys. Delete keys, or raise --table-memory"
         } else {
             return Ok(());
         }))

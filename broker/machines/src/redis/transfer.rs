@@ -130,12 +130,12 @@ impl Region {
         summary.slots = Some(slots).filter(|_| is_verified == Some(true));
         if summary.cursor.is_none() && summary.slots.is_none() {
             let cause = match is_verified {
-                Some(_) => "the copy did not match the original",
-                None => "the copy could not catch up with recent changes",
+                Some(_) => "the copied keys did not match the original",
+                None => "copying could not keep up with new writes",
             };
             self.db.notice = Some(alloc::format!(
-                "splitting a Redis table's partition: copying its keys again from the start, because \
-                 {cause}. No data is lost, and no action is needed unless this repeats"
+                "the split of a partition with Redis keys is starting over, because {cause}. No data is \
+                 lost, and no action is needed unless this repeats"
             ));
         }
         Some(())

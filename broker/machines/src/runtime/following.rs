@@ -116,7 +116,10 @@ impl<M: Machine> Runtime<M> {
         let was_recovered = state.term.0 >= self.feed.term.0 + RECOVERY_TERMS / 2;
         let went_back = state.start < self.feed.start || state.end < self.feed.position;
         if self.feed.position > Offset::ZERO && (was_recovered || went_back) {
-            actions.push(Action::Report(RuntimeEvent::Reloads("its log was repaired or replaced")));
+            actions.push(Action::Report(RuntimeEvent::Reloads(
+                "its log was replaced by a replica repair or by `raftline partition recover`. No action is \
+                 needed",
+            )));
             self.clear(now, actions);
         }
         (self.feed.term, self.feed.start) = (state.term, state.start);
@@ -225,7 +228,7 @@ impl<M: Machine> Runtime<M> {
             None => (took * 2).clamp(RETRY_PAUSE_MAX, RETRY_PAUSE_MAX * 5),
         };
         actions.push(Action::Report(RuntimeEvent::Reloads(
-            "log compaction removed records before they were loaded",
+            "its log was compacted while it was loading. No data is lost, and no action is needed",
         )));
         self.clear(now, actions);
         self.feed.step = FeedStep::Paused(now.monotonic + pause);

@@ -82,15 +82,15 @@ impl<M: Machine> Runtime<M> {
             ),
             Err(ProduceError::Busy) => (
                 Abort::Rejected,
-                "the partition is temporarily busy with queued writes or a leader change. No action is \
-                 needed unless this persists"
+                "too many writes are queued, or the leader is changing. This is normally brief. If it \
+                 persists, run `raftline cluster health`"
                     .into(),
             ),
             Err(ProduceError::TooLarge { batch_bytes, bytes_max }) => (
                 Abort::Rejected,
                 format!(
-                    "a batch of {batch_bytes} bytes exceeds the topic's limit of {bytes_max} bytes. \
-                 Retrying the same request will not help: raise the topic's max.message.bytes"
+                    "a batch of {batch_bytes} bytes exceeds the topic's limit of {bytes_max} bytes: raise \
+                     the topic's max.message.bytes"
                 ),
             ),
             Err(ProduceError::NotLeader { .. } | ProduceError::Stopping) => {

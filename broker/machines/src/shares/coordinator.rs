@@ -95,7 +95,8 @@ impl Context<'_> {
     }
 
     pub fn check_space(&self) -> Result<(), Failure> {
-        let why = "the share coordinator has reached its memory limit: delete unused share groups";
+        let why = "the share group cannot be created or grow, because its coordinator has reached its \
+            memory limit: delete unused share groups";
         (self.store.bytes < STATE_BYTES_MAX)
             .then_some(())
             .ok_or_else(|| Failure::new(Code::GroupMaxSizeReached, why))
@@ -182,7 +183,9 @@ impl State for ShareCoordinator {
     }
 
     fn restore(&mut self, _: &[u8]) -> Result<u64, String> {
-        Err("its log has a snapshot, which this version cannot read: run a newer Raftline".into())
+        Err("its stored data is in a format that this version cannot read: run a newer Raftline on this \
+            broker"
+            .into())
     }
 
     fn note_gap(&mut self) {
@@ -224,9 +227,9 @@ impl Machine for ShareCoordinator {
             Some(operation) => context.perform(operation, may_create),
             None => Err(Failure::new(
                 Code::UnsupportedVersion,
-                "the broker that coordinates this share group runs an older Raftline that does not \
-                 support this request. Upgrade all brokers to the same version; `raftline cluster nodes` \
-                 shows their versions",
+                "the broker that coordinates this share group runs an older Raftline that does not support \
+                 this request. Upgrade all brokers to the same version; `raftline cluster nodes` shows \
+                 their versions",
             )),
         });
         match (answer, &mut self.leader) {

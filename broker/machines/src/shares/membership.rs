@@ -94,7 +94,7 @@ impl Context<'_> {
         }
         if member_epoch > epoch {
             let why = "the consumer's membership does not match the share group's state, so it must join \
-             the share group again. Kafka clients do this automatically";
+                the share group again. Kafka clients do this automatically";
             return Err(Failure::new(Code::FencedMemberEpoch, why));
         }
         if before.is_none() && self.store.members(self.group).count() >= MEMBERS_MAX {
@@ -206,12 +206,12 @@ fn check(heartbeat: &Heartbeat) -> Result<(), Failure> {
     } else if heartbeat.rack.as_deref().is_some_and(is_invalid) {
         format!(
             "the rack must have from 1 to {NAME_BYTES_MAX} bytes: correct or remove the consumer's \
-         client.rack"
+             client.rack"
         )
     } else if topics.len() > SUBSCRIPTION_TOPICS_MAX {
         format!("a member may subscribe to at most {SUBSCRIPTION_TOPICS_MAX} topics")
     } else if heartbeat.member_epoch == JOIN && topics.is_empty() {
-        "the first heartbeat must name the topics to consume".into()
+        "the consumer tried to join the share group without any topics: subscribe to at least one".into()
     } else if heartbeat.member_epoch < LEAVE {
         "the client sent an invalid member epoch (less than -1). This is a bug in the client library: \
          upgrade it"

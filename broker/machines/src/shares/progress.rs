@@ -19,7 +19,8 @@ impl Context<'_> {
         let (topic, index) = key(partition);
         if !self.store.assigned_partitions(self.group, topic).is_some_and(|count| (0..count).contains(&index))
         {
-            let why = "no member of the share group has been assigned this partition: join the group first";
+            let why = "the share group does not know this partition, because it has not been assigned to \
+                any member. Subscribe to its topic, and wait for the assignment";
             return Err(Failure::new(Code::UnknownTopicOrPartition, why));
         }
         let head = match (self.store.head(self.group, topic, index), start) {
@@ -54,16 +55,14 @@ impl Context<'_> {
             }
             Some(_) | None => {
                 let why = match self.store.head(self.group, topic, index).map(|stored| stored.owner) {
-                    None => "the share group's offsets for this partition were deleted",
-                    Some(0) => "the share group's offsets for this partition were reset",
-                    Some(owner) if owner == head.owner => {
-                        "the partition's leader must reload the share group's progress"
-                    }
-                    Some(_) => "the partition's leader changed or reloaded the share group's progress",
+                    None => "its offsets for this partition were deleted",
+                    Some(0) => "its offsets for this partition were reset",
+                    Some(owner) if owner == head.owner => "an earlier update to it was lost",
+                    Some(_) => "delivery from this partition was restarted, usually by a leader change",
                 };
                 let why = alloc::format!(
-                    "the request was not saved, because {why}. Keep consuming; the records may be \
-                     delivered again"
+                    "the share group's progress was not saved, because {why}. Keep consuming; the records \
+                     may be delivered again"
                 );
                 Err(Failure::new(Code::FencedStateEpoch, why))
             }
@@ -75,7 +74,8 @@ impl Context<'_> {
             self.topics.values().map(|topic| (TopicId(topic.id), topic.partitions)).collect();
         let is_known = |(topic, index)| counts.get(&topic).is_some_and(|count| (0..*count).contains(&index));
         if !reset.starts.iter().all(|start| is_known(key(start.partition))) {
-            let why = "the share coordinator does not know one of the partitions yet: try again";
+            let why = "the offsets were not reset, because the share coordinator has not yet learned of a \
+                recently created topic or partition: try again";
             return Err(Failure::new(Code::CoordinatorLoadInProgress, why));
         }
         if may_create && self.epoch().is_err() {

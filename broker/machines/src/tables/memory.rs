@@ -82,8 +82,8 @@ impl MemoryShare {
             return Ok(());
         }
         Err(format!(
-            "the tables on this broker do not fit into their {} MiB of memory. Raise --table-memory, or move a table to \
-             another broker",
+            "the broker's Redis and etcd keys do not fit into their {} MiB of memory. Raise --table-memory, \
+             or move partitions to another broker with `raftline partition move`",
             self.budget.limit_bytes >> 20
         ))
     }

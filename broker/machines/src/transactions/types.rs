@@ -132,19 +132,18 @@ errors! {
         try again";
     NotCoordinator = 16, "this broker does not coordinate the transactional id; find the coordinator and try again";
     InvalidId = 42, "a transactional id must have 1 to 1024 bytes";
-    OverLimit = 44, "a limit was reached. If the producer was starting, its coordinator already has \
-         100,000 transactional ids: reuse ids, or lower --transactional-id-expiration-ms. Otherwise the \
-         transaction exceeds 10,000 partitions: use smaller transactions";
-    InvalidState = 48, "the request had no effect, because no matching transaction is open. Run `raftline \
-         transaction describe` to see whether the last one was committed or aborted";
-    WrongProducerId = 49, "the producer id does not belong to the transactional id, which may have expired; create \
-        a new producer";
+    OverLimit = 44, "a transaction can include at most 10,000 partitions, and a coordinator can store at \
+        most 100,000 transactional ids. Use smaller transactions, or reuse transactional ids";
+    InvalidState = 48, "the transaction has not begun or has already ended, so nothing was changed. Run \
+        `raftline transaction describe` to see whether it was committed or aborted";
+    WrongProducerId = 49, "the broker does not know this producer, probably because its transactional id \
+        expired while it was idle; create a new producer";
     InvalidTimeout = 50, "the transaction timeout must be positive, and at most the broker's \
         --transaction-timeout-max-ms";
     Concurrent = 51, "the previous transaction is still being completed; try again";
-    Fenced = 90, "the producer is fenced and cannot continue: another producer uses its transactional id, \
-         or its transaction timed out or was aborted by an operator. Close it, and create a new producer \
-         unless another instance has taken over";
+    Fenced = 90, "the producer is fenced, and must be closed. Either another producer uses its \
+        transactional id, or its transaction timed out or was aborted by an operator. Creating a new \
+        producer fences any other that uses this id";
     UnknownId = 105, "the transactional id does not exist";
 }
 

@@ -49,7 +49,7 @@ impl AvroReader {
         for (field, of, default) in &self.defaults {
             if !is_valid_default(&graph, *of, default, &mut steps) {
                 return Err(invalid(format!(
-                    "the default value of the field {field} does not match the field's type: {default}"
+                    "the default value {default} of the field {field} does not match the field's type"
                 )));
             }
         }

@@ -24,7 +24,7 @@ pub(super) fn compare(
             vec![comparison.incompatibility_at(
                 "items",
                 "SCHEMA_ADDED",
-                "the reader restricts the array's items, but the writer does not",
+                "the reader has an `items` schema for this array, but the writer allows any items",
             )]
         }
         (_, None) => Vec::new(),

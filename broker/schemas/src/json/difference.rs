@@ -94,7 +94,7 @@ impl Rules for JsonDifference<'_> {
                 Ok(vec![comparison.incompatibility_at(
                     "not",
                     "NOT_TYPE_EXTENDED",
-                    "the reader's `not` excludes values that the writer allows",
+                    "the `not` keyword in the reader rejects values that the writer allows",
                 )])
             }
             (Shape::Object(old), Shape::Object(new)) => {
@@ -308,8 +308,7 @@ fn combined(
     }
     if maximum_matching(&fits, now_parts.len(), comparison)? < parts.len().min(now_parts.len()) {
         let about = format!(
-            "a subschema in the writer's {} has no compatible counterpart in the \
-         reader",
+            "a subschema in the writer's {} has no compatible counterpart in the reader",
             criterion_name(old)
         );
         found.push(comparison.incompatibility("COMBINED_TYPE_SUBSCHEMAS_CHANGED", about));

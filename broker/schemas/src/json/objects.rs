@@ -212,15 +212,16 @@ pub(super) fn additional(
     [removed, narrowed]: [&'static str; 2],
     comparison: &mut JsonComparison<'_, '_>,
 ) -> ComparisonResult {
+    let values = governed_values(keyword);
     comparison.below(keyword, |comparison| match (old, new) {
         (Additional::Closed, _) | (_, Additional::Open) => Ok(Vec::new()),
         (_, Additional::Closed) => Ok(vec![comparison.incompatibility(
             removed,
-            "the writer allows additional properties or items, but the reader does not",
+            format!("the writer allows additional {values}, but the reader does not"),
         )]),
         (Additional::Open, Additional::Of(_)) => Ok(vec![comparison.incompatibility(
             narrowed,
-            "the reader restricts additional properties or items, but the writer does not",
+            format!("additional {values} must match a schema in the reader, but not in the writer"),
         )]),
         (Additional::Of(old), Additional::Of(new)) => comparison.check((was.to(old), is.to(new))),
     })
@@ -236,26 +237,27 @@ pub(super) fn unevaluated(
     comparison: &mut JsonComparison<'_, '_>,
 ) -> ComparisonResult {
     let Some(new) = new else { return Ok(Vec::new()) };
-    let misfit = |code, about| {
+    let values = governed_values(keyword);
+    let misfit = |code, verb: &'static str| {
         move |comparison: &mut JsonComparison<'_, '_>| -> Vec<Incompatibility> {
+            let about = format!("the reader {verb} {values} that it does not list, but the writer does not");
             vec![comparison.incompatibility(code, about)]
         }
     };
     let is_closed = difference.is_nothing(new);
     match old {
         Some(old) if difference.is_nothing(old) || difference.is_anything(new) => Ok(Vec::new()),
-        _ if is_closed => Ok(comparison.below(
-            keyword,
-            misfit(removed, "the writer allows unevaluated properties or items, but the reader does not"),
-        )),
+        _ if is_closed => Ok(comparison.below(keyword, misfit(removed, "forbids"))),
         Some(old) if !difference.is_anything(old) => {
             comparison.below(keyword, |comparison| comparison.check((old, new)))
         }
-        _ => Ok(comparison.below(
-            keyword,
-            misfit(narrowed, "the reader restricts unevaluated properties or items, but the writer does not"),
-        )),
+        _ => Ok(comparison.below(keyword, misfit(narrowed, "restricts"))),
     }
+}
+
+/// Names the values to which a keyword such as `additionalItems` applies.
+fn governed_values(keyword: &str) -> &'static str {
+    if keyword.ends_with("Items") { "array items" } else { "properties" }
 }
 
 /// Escapes a name for use as a segment of a JSON pointer.

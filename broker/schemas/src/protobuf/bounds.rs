@@ -41,7 +41,9 @@ pub(super) fn check_file(file: &FileDescriptorProto, sent_as: SentAs) -> Result<
         }
         if option.name.len() > NAME_PARTS_MAX {
             return Err(SchemaError::Invalid(format!(
-                "the name of a Protobuf option has more than {NAME_PARTS_MAX} parts, separated by dots"
+                "the name of the Protobuf option that starts with `{:.40}` has more than {NAME_PARTS_MAX} \
+                 dot-separated parts: shorten it",
+                option.name[0].name_part
             )));
         }
         check_nesting(option.aggregate_value())?;
@@ -110,8 +112,8 @@ impl NameSize {
                 (NAME_PARTS_MAX, "dot-separated parts")
             };
             return Err(SchemaError::Invalid(format!(
-                "the full name of `{name:.40}`, including its package and enclosing messages, has more \
-                 than {max} {unit}. Use shorter names or less nesting"
+                "the full name of `{name:.40}`, including its package and enclosing messages, has more than \
+                 {max} {unit}. Use shorter names or less nesting"
             )));
         }
         Ok(Self { bytes, parts })

@@ -111,8 +111,7 @@ impl ProtobufDifference<'_> {
                     return Ok(vec![comparison.incompatibility(
                         "FIELD_NUMERIC_LABEL_CHANGED",
                         format!(
-                            "the writer's field is {}, but the reader's is \
-                     {}",
+                            "the writer's field is {}, but the reader's is {}",
                             label_name(old),
                             label_name(new)
                         ),

@@ -133,8 +133,8 @@ fn syntax_error(error: protox::Error) -> SchemaError {
 impl From<DecodeError> for SchemaError {
     fn from(_: DecodeError) -> Self {
         Self::Invalid(
-            "the schema is neither a .proto file nor a valid descriptor. Send the text of the \
-         .proto file, or a base64-encoded FileDescriptorProto"
+            "the schema is neither a .proto file nor a valid descriptor. Send the text of the .proto file, \
+             or a base64-encoded FileDescriptorProto"
                 .to_owned(),
         )
     }

@@ -151,8 +151,8 @@ impl ValidationPool {
             drop(sender.send(done));
         }))
         .inspect_err(|error| {
-            tracing::debug!(%error, "a request failed, because the broker cannot start a \
-         thread to check its record batches. Check the limits on threads and memory")
+            tracing::debug!(%error, "a request failed, because the broker cannot start a thread to check \
+                its record batches. Check the limits on threads and memory")
         })
         .ok()?;
         result.await.ok()

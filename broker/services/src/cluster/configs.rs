@@ -127,8 +127,9 @@ impl Cluster {
             format!("cordoned.log.dirs must be *, empty, or the log.dirs path of broker {node}")
         } else {
             format!(
-                "cordoned.log.dirs cannot be set to a path through another broker. Use * instead: it has \
-                 the same effect, because broker {node} has only one log directory"
+                "cordoned.log.dirs of broker {node} was not changed, because only that broker can check a \
+                 path, and another broker received the request. Use * instead, which cordons its only log \
+                 directory"
             )
         };
         Err(refused(Reason::InvalidConfig, text))

@@ -172,11 +172,11 @@ impl GroupRouter {
                     Some(Err(NoAnswer::OutcomeUnknown(status))) => Some(status),
                     _ => None,
                 };
-                let why = status.as_ref().map_or("the broker is down", |status| status.message());
+                let status = status.as_ref().map_or("no response", |status| status.message());
                 tracing::debug!(
                     broker = %node,
                     group = %DisplayName(group),
-                    why,
+                    status,
                     "the group's coordinator did not answer, so a request may or may not have taken effect"
                 );
                 let text = format!(
@@ -230,10 +230,10 @@ impl GroupRouter {
                 failed => {
                     self.forwarder.forget(node);
                     let status = failed.and_then(Result::err);
-                    let why = status.as_ref().map_or("the broker is down", |status| status.message());
+                    let status = status.as_ref().map_or("no response", |status| status.message());
                     tracing::debug!(
                         broker = %node,
-                        why,
+                        status,
                         "a broker did not list its consumer groups, so the list may be incomplete"
                     );
                 }

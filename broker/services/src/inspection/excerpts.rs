@@ -50,9 +50,13 @@ impl Inspection {
                 all.extend(batches);
                 Ok(excerpt)
             };
-            excerpts.push(read.await.map_err(|why| match why {
-                FetchError::Storage(why) => why,
-                _ => "the partition's leader or log start offset is changing: try again".to_owned(),
+            excerpts.push(read.await.map_err(|why| {
+                match why {
+                    FetchError::Storage(why) => why,
+                    _ => "the records cannot be read at the moment, usually because of a leader change: try \
+                        again"
+                        .to_owned(),
+                }
             }));
             if size(&all) >= BROWSED_BYTES {
                 break;

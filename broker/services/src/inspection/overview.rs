@@ -79,8 +79,7 @@ impl Inspection {
                 )),
                 Err(why) => {
                     warnings.push(format!(
-                        "broker {node} sends heartbeats, but did not report its status: \
-                     {why}"
+                        "broker {node} sends heartbeats, but did not report its status: {why}"
                     ));
                 }
                 Ok(report) => {
@@ -125,19 +124,19 @@ impl Inspection {
             ),
             (
                 self.view.condition(self.identity.node()).slow,
-                "its disk is slow: fsync has taken longer \
-             than normal for several seconds. Check the disk's load and health",
+                "its disk is slow: fsync has taken longer than normal for several seconds. Check the disk's \
+                 load and health",
             ),
             (
                 !self.view.closed().is_empty(),
-                "some of its replicas are offline after a storage error. Run \
-             `raftline cluster health` to list them, and check the disk",
+                "some of its replicas are offline after a storage error. Run `raftline cluster health` to \
+                 list them, and check the disk",
             ),
             (
                 self.view.is_clock_doubted(),
-                "its clock jumped or differs from the other brokers' clocks, \
-             so time-based retention is paused. Correct the clock, and if retention stays paused, run \
-             `raftline cluster trust-clock`",
+                "its clock jumped or differs from the other brokers' clocks, so time-based retention is \
+                 paused. Correct the clock, and if retention stays paused, run `raftline cluster \
+                 trust-clock`",
             ),
             (
                 self.view.alarms().count > 0,
@@ -147,7 +146,7 @@ impl Inspection {
             (self.view.was_short_of_descriptors(now, TROUBLE_KEPT), "it ran out of file descriptors"),
             (
                 self.health.has_refused_connections(),
-                "it refused connections because it reached its connection limit",
+                "it refused connections because it reached its connection limit (--max-connections)",
             ),
         ];
         let mut problems = self.health.not_ready();

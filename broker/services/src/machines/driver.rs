@@ -189,10 +189,11 @@ impl<M: Machine> MachineDriver<M> {
             RuntimeEvent::Leads { records, restored, took } => tracing::info!(
                 partition,
                 term,
-                records_from_snapshot = restored,
-                records_from_log = records,
+                restored,
+                records,
                 ?took,
-                "the {name} has loaded its state, and this broker now leads the partition"
+                "the {name} has loaded its state, and this broker now leads the partition. It read \
+                 {restored} records from a snapshot and {records} from the log"
             ),
             RuntimeEvent::Rewrites { batches } => tracing::info!(
                 partition,

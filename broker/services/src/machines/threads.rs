@@ -31,8 +31,9 @@ impl MachineThreads {
         let at = usize::try_from(group.0 % runtimes.len() as u64).unwrap_or_default();
         if runtimes[at].is_none() {
             let failed = |error: &io::Error| {
-                tracing::error!(%error, "failed to start a thread for coordinators and tables, so some are \
-                     unavailable on this broker: raise the process's thread and memory limits");
+                tracing::error!(%error, "failed to start a thread, so this broker cannot serve some \
+                    consumer groups, transactions or key-value tables: raise the process's thread and \
+                    memory limits");
             };
             runtimes[at] = self.start().inspect_err(failed).ok();
         }

@@ -43,22 +43,22 @@ pub(crate) const METRICS: [MetricKey; 110] = [
         "raftline_coordinator_leader",
         Gauge,
         &[],
-        "1 if this broker is the controller (the leader of the cluster's metadata), else 0. A healthy \
-         cluster has one.",
+        "1 if this broker is the controller, which leads the metadata group (the coordinator in this metric's name), \
+         else 0. A healthy cluster has one.",
     ),
     key("raftline_ready", Gauge, &[], "1 if /health/ready reports that the broker is ready, else 0."),
     key(
         "raftline_certificate_expiry_timestamp_seconds",
         Gauge,
         &["file"],
-        "Earliest expiry time of the certificates in a file, in seconds since 1970. The file label is \
+        "Earliest expiry time of the certificates in a file, in seconds since 1970. The label `file` says which file: \
          server, peer, ca or client-ca.",
     ),
     key(
         "raftline_logins",
         Counter,
         &["outcome"],
-        "Successful and failed authentications, including TLS handshakes.",
+        "Authentication attempts, by `outcome`: accepted or failed. Rejected TLS handshakes count as failed.",
     ),
     key(
         "raftline_passwords_hashed",
@@ -116,9 +116,9 @@ pub(crate) const METRICS: [MetricKey; 110] = [
         "raftline_received_records",
         Counter,
         &["topic"],
-        "Records received from producers for partitions that this broker leads. The count can include a few \
-         records that were then rejected. Topics over the --metrics-series-max limit are summed under the \
-         name (others).",
+        "Records received from producers for partitions that this broker leads. The count can include a few records \
+         that were then rejected. Up to --metrics-series-max topics get their own series, and the rest are summed as \
+         (others).",
     ),
     key(
         "raftline_received_bytes",
@@ -138,9 +138,9 @@ pub(crate) const METRICS: [MetricKey; 110] = [
         "raftline_request_duration_seconds",
         Histogram,
         &["door", "work"],
-        "Time from accepting a request until its response is ready, including the time that a fetch waits \
-         for records. The label `door` is the API: kafka, grpc, etcd, redis, http or brokers. The label `work` is the \
-         kind of request: produce, fetch, groups, describe or alter.",
+        "Time from accepting a request until its response is ready, including the time that a fetch waits for \
+         records. The label `door` is the API: kafka, grpc, etcd, redis, http or brokers (requests from other \
+         brokers). The label `work` is the kind of request: produce, fetch, groups, describe or alter.",
     ),
     key(
         "raftline_api_duration_seconds",
@@ -160,16 +160,15 @@ pub(crate) const METRICS: [MetricKey; 110] = [
         "raftline_topic_commit_latency_seconds",
         Histogram,
         &["topic"],
-        "Time from the arrival of a produced batch until the broker can acknowledge it. By default, that is \
-         when a majority of the replicas have fsynced it. Not reported for topics over the \
-         --metrics-series-max limit.",
+        "Time from the arrival of a produced batch until the broker can acknowledge it. By default, that is when a \
+         majority of the replicas have fsynced it. Reported for at most --metrics-series-max topics.",
     ),
     key(
         "raftline_topic_end_to_end_latency_seconds",
         Histogram,
         &["topic"],
-        "Time from the arrival of a produced batch until a consumer first fetches it from this broker. \
-         Approximate when consumers are more than 16 batches behind.",
+        "Time from the arrival of a produced batch until a consumer first fetches it from this broker. Approximate \
+         when consumers are more than 16 batches behind.",
     ),
     key(
         "raftline_topic_size_bytes",
@@ -182,22 +181,22 @@ pub(crate) const METRICS: [MetricKey; 110] = [
         "raftline_topic_partitions_led",
         Gauge,
         &["topic"],
-        "Partitions of a topic that this broker leads. Topics with a count of 0 are omitted, and topics over \
-         the --metrics-series-max limit are summed under the name (others).",
+        "Partitions of a topic that this broker leads. Topics with a count of 0 are omitted. Up to \
+         --metrics-series-max topics get their own series, and the rest are summed as (others).",
     ),
     key(
         "raftline_topic_partitions_under_replicated",
         Gauge,
         &["topic"],
-        "Under-replicated partitions of a topic, among those that this broker leads. Topics with a count of \
-         0 are omitted, and topics over the --metrics-series-max limit are summed under the name (others).",
+        "Under-replicated partitions of a topic, among those that this broker leads. Topics with a count of 0 are \
+         omitted. Up to --metrics-series-max topics get their own series, and the rest are summed as (others).",
     ),
     key(
         "raftline_topic_partitions_leaderless",
         Gauge,
         &["topic"],
-        "Partitions of a topic with no leader known to this broker. Topics with a count of 0 are omitted, \
-         and topics over the --metrics-series-max limit are summed under the name (others).",
+        "Partitions of a topic with no leader known to this broker. Topics with a count of 0 are omitted. Up to \
+         --metrics-series-max topics get their own series, and the rest are summed as (others).",
     ),
     key(
         "raftline_peer_in_flight_bytes",
@@ -210,10 +209,10 @@ pub(crate) const METRICS: [MetricKey; 110] = [
         "raftline_memory_budget_used_bytes",
         Gauge,
         &["budget"],
-        "Memory in use, by purpose (the label `budget`). The purposes are batches awaiting replication \
-         (produce), data for consumers (reads) or other brokers (peers), internal queues (inboxes), \
-         incoming requests (kafka_frames, grpc_messages, grpc_read_ahead, http_bodies, redis_commands) \
-         and unread Redis replies (redis_replies). One batch can count in several.",
+        "Memory in use, by purpose (the label `budget`): `produce` for batches awaiting replication, `reads` for data \
+         to consumers, `peers` for data to other brokers, `inboxes` for internal queues, and `redis_replies` for \
+         unread replies. `kafka_frames`, `grpc_messages`, `grpc_read_ahead`, `http_bodies` and `redis_commands` hold \
+         incoming requests. The values can overlap.",
     ),
     key(
         "raftline_memory_budget_max_bytes",
@@ -253,25 +252,25 @@ pub(crate) const METRICS: [MetricKey; 110] = [
         "raftline_partition_refusals",
         Counter,
         &["reason"],
-        "Produce, fetch and delete-records requests that partitions on this broker rejected. The label \
-         `reason` gives the cause. Its value not_leader is normal after a leader change, and \
-         outcome_unknown means that the request may still have succeeded.",
+        "Produce, fetch and delete-records requests that partitions on this broker rejected. The label `reason` gives \
+         the cause. `not_leader` is normal after a leader change. `outcome_unknown` means that the request may still \
+         have succeeded.",
     ),
     key("raftline_connections", Gauge, &["door"], "Open connections, by API."),
-    key("raftline_connections_max", Gauge, &["door"], "Maximum number of open connections, by API."),
+    key("raftline_connections_max", Gauge, &["door"], "Configured limit on open connections, by API."),
     key(
         "raftline_connections_refused",
         Counter,
         &["door"],
-        "Times that the broker could not take a new connection, because it had reached its connection \
-         limit or file descriptor limit. The client had to wait or reconnect.",
+        "Times that the broker could not take a new connection, because it had reached its connection limit or file \
+         descriptor limit. The client had to wait or reconnect.",
     ),
     key(
         "raftline_shard_turn_duration_seconds",
         Histogram,
         &[],
-        "Duration of one event loop iteration of a partition thread (shard), in which it processes queued \
-         requests and replication messages.",
+        "Time that a partition thread (shard) takes to process one set of queued requests and replication messages. \
+         High values delay all partitions on that thread.",
     ),
     key(
         "raftline_shard_busy_seconds",
@@ -310,8 +309,8 @@ pub(crate) const METRICS: [MetricKey; 110] = [
         "raftline_journaled_appends",
         Counter,
         &[],
-        "Appends to partition logs that were made durable through the shared write-ahead journal. One fsync \
-         of the journal replaces a separate fsync for each partition.",
+        "Appends that were made durable by one fsync of a journal file that partitions share, instead of a separate \
+         fsync of each partition log.",
     ),
     key(
         "raftline_log_appended_bytes",
@@ -338,15 +337,15 @@ pub(crate) const METRICS: [MetricKey; 110] = [
         "raftline_leadership_transfers",
         Counter,
         &[],
-        "Requested leadership transfers that this broker started as the partition's leader.",
+        "Times that this broker began to hand a partition's leadership to another broker on request.",
     ),
     key(
         "raftline_alarms",
         Counter,
         &["kind"],
-        "Failed internal consistency checks. Each is logged, and indicates a bug or corrupt data. The \
-         label `kind` is offset_gap (a log's offsets are not consecutive), raft (a Raft rule was \
-         violated), record_ignored (an invalid metadata record was skipped) or unexpected (any other check).",
+        "Failed internal consistency checks. Each is logged, and indicates a bug or corrupt data. The label `kind` is \
+         offset_gap (a log's offsets are not consecutive), raft (a Raft rule was violated), record_ignored (an \
+         invalid metadata record was skipped) or unexpected (any other check).",
     ),
     key(
         "raftline_messages_dropped",
@@ -432,9 +431,9 @@ pub(crate) const METRICS: [MetricKey; 110] = [
         "raftline_group_lag_records",
         Gauge,
         &["group"],
-        "Consumer lag of a group in records, summed over the partitions where it has a committed offset. \
-         Missing while one of them has no leader. Groups beyond --metrics-series-max are summed as \
-         group=(others), unless there are over 1,000 of them.",
+        "Consumer lag of a group in records, summed over the partitions where it has a committed offset. Missing \
+         while any such partition has no leader. Up to --metrics-series-max groups get their own series. The rest \
+         are summed as (others), which is omitted if it would cover over 1,000 groups.",
     ),
     key("raftline_schemas", Gauge, &[], "Number of schemas in the schema registry."),
     key(
@@ -475,22 +474,26 @@ pub(crate) const METRICS: [MetricKey; 110] = [
         &[],
         "Estimated memory of all table replicas on this broker, including old revisions of keys.",
     ),
-    key("raftline_tables_memory_max_bytes", Gauge, &[], "Memory limit for tables (--table-memory)."),
+    key(
+        "raftline_tables_memory_max_bytes",
+        Gauge,
+        &[],
+        "Memory limit for etcd and Redis keys (--table-memory).",
+    ),
     key(
         "raftline_table_bytes",
         Gauge,
         &["table"],
-        "Bytes that count against a table's quota. For a Redis table with several partitions, the value is \
-         for the largest partition on this broker. Only the largest tables are reported, up to \
-         --metrics-series-max.",
+        "Bytes that count against the quota of a key-value table (etcd or Redis). If it has several partitions, this \
+         is the largest one on this broker. Reported for the --metrics-series-max largest tables.",
     ),
     key(
         "raftline_redis_commands",
         Counter,
         &[],
-        "Redis commands that this broker has passed to a table. A transaction counts once.",
+        "Redis commands on keys that this broker has handled. A transaction counts once.",
     ),
-    key("raftline_region_splits", Counter, &[], "Redis table regions (partitions) split by this broker."),
+    key("raftline_region_splits", Counter, &[], "Partitions of Redis keys that this broker split in two."),
     key("raftline_table_quota_bytes", Gauge, &["table"], "The table's raftline.table.quota.bytes."),
     key("raftline_table_keys", Gauge, &["table"], "Keys in this broker's replica of the table."),
     key("raftline_table_leases", Gauge, &["table"], "Leases in this broker's replica of the table."),
@@ -511,7 +514,7 @@ pub(crate) const METRICS: [MetricKey; 110] = [
         "raftline_share_group_members",
         Gauge,
         &["group"],
-        "Members of a share group. The group's coordinator reports this and the other per-group metrics.",
+        "Number of members of a share group. Reported by the broker that coordinates the group.",
     ),
     key("raftline_share_group_backlog_records", Gauge, &["group"], "Lag of a share group, in records."),
     key("raftline_share_group_in_flight_records", Gauge, &["group"], "Acquired, unacknowledged records."),

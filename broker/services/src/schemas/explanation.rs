@@ -16,9 +16,9 @@ pub(super) fn explain(found: &Incompatibility, reader: Reader, language: Languag
         // The detail names the side that cannot be resolved.
         let side = if (detail == "reader") == matches!(reader, Reader::NewSchema) { "new" } else { "old" };
         return format!(
-            "{{errorType:'{code}', description:'Compatibility cannot be checked: the {side} schema was \
-             accepted without validation, and its types cannot be resolved. To register the new version, \
-             set the subject's compatibility to NONE'}}"
+            "{{errorType:'{code}', description:'Compatibility cannot be checked, so the schema counts as \
+             incompatible: the {side} schema uses types that cannot be resolved. To register the new \
+             version anyway, set the compatibility level to NONE', additionalInfo:'{side} schema'}}"
         );
     }
     let outcome = match reader {
@@ -27,14 +27,15 @@ pub(super) fn explain(found: &Incompatibility, reader: Reader, language: Languag
     };
     let place = match language {
         _ if path == "/" => String::new(),
+        // The cause names the message already.
+        Language::Protobuf if *code == "MESSAGE_REMOVED" && path.strip_prefix('/') == Some(detail) => {
+            String::new()
+        }
         Language::Protobuf => format!(" at {}", protobuf_place(path)),
         Language::Avro | Language::Json => format!(" at {path}"),
     };
     let cause = cause(code, detail);
-    // Avro keeps Confluent's three keys. The other languages omit a detail that would only repeat the cause.
-    let is_repeated = cause == *detail && !matches!(language, Language::Avro);
-    let info = if is_repeated { String::new() } else { format!(", additionalInfo:'{detail}'") };
-    format!("{{errorType:'{code}', description:'{outcome}{place}: {cause}'{info}}}")
+    format!("{{errorType:'{code}', description:'{outcome}{place}: {cause}', additionalInfo:'{detail}'}}")
 }
 
 /// Turns a path such as `/Order/1` into "field number 1 of message Order".
@@ -44,7 +45,7 @@ fn protobuf_place(path: &str) -> String {
     let field = format!("field number {} of message {}", parts[at], parts[..at].join("."));
     match parts[at + 1..].join(".").as_str() {
         "" => field,
-        inner => format!("field {inner} of the imported type used by {field}"),
+        inner => format!("{field}, in its nested field {inner}"),
     }
 }
 
@@ -63,11 +64,16 @@ fn cause(code: &str, detail: &str) -> String {
             format!("the writer's type is named `{detail}`, but the reader's type has no such name or alias")
         }
         "MESSAGE_REMOVED" => format!("the reader does not define the message `{detail}`"),
-        "ONEOF_FIELD_REMOVED" => format!("the reader lacks the field `{detail}` of the writer's oneof"),
+        "ONEOF_FIELD_REMOVED" => {
+            format!("the writer has the oneof field `{detail}`, but the reader does not")
+        }
         "REQUIRED_FIELD_REMOVED" => format!("the reader lacks the writer's required field `{detail}`"),
         "REQUIRED_FIELD_ADDED" => format!("the writer lacks the reader's required field `{detail}`"),
         "MULTIPLE_FIELDS_MOVED_TO_ONEOF" | "FIELD_MOVED_TO_EXISTING_ONEOF" => {
-            format!("the reader's oneof `{detail}` contains fields that the writer can set at the same time")
+            format!(
+                "the reader's oneof `{detail}` allows only one of its fields to be set, but the writer can \
+                 set several"
+            )
         }
         "PATTERN_ADDED" | "PATTERN_CHANGED" => {
             format!("the reader requires the pattern `{detail}`, but the writer does not")
@@ -85,8 +91,8 @@ fn cause(code: &str, detail: &str) -> String {
         "OPTIONAL_PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL"
         | "REQUIRED_PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL"
         | "REQUIRED_PROPERTY_WITH_DEFAULT_ADDED_TO_OPEN_CONTENT_MODEL" => format!(
-            "the reader restricts the property `{detail}`, but the writer allows any value for it as an \
-             additional property"
+            "only the reader defines the property `{detail}`. The writer allows additional properties, so \
+             its data may have any value under that name"
         ),
         "ITEM_REMOVED_FROM_CLOSED_CONTENT_MODEL" => {
             format!("the writer allows an array item at index {detail}, but the reader does not")
@@ -117,10 +123,7 @@ mod tests {
     fn a_protobuf_path_is_explained_in_words() {
         assert_eq!(protobuf_place("/Order/Line/1"), "field number 1 of message Order.Line");
         assert_eq!(protobuf_place("/Order/Line"), "Order.Line");
-        assert_eq!(
-            protobuf_place("/Order/1/2"),
-            "field 2 of the imported type used by field number 1 of message Order"
-        );
+        assert_eq!(protobuf_place("/Order/1/2"), "field number 1 of message Order, in its nested field 2");
     }
 
     #[test]

@@ -76,9 +76,9 @@ impl SchemaRegistry {
                     return Ok(RegisteredSchema { subject, version, id, schema: kept });
                 }
                 Ok(_) => {
-                    let why = "internal error: the controller sent an unexpected reply, so the schema may or \
-                        may not be registered. Registering it again is safe. If this repeats, report it with \
-                        `raftline debug bundle`";
+                    let why = "internal error: the controller sent an unexpected reply, so the schema may \
+                        or may not be registered. Registering it again is safe. If this repeats, report it \
+                        with `raftline debug bundle`";
                     return Err(SchemaRefusal::Failed(why.to_owned()));
                 }
                 // The subject changed concurrently, or the schema may already be registered. Check again.
@@ -201,8 +201,7 @@ fn plan_registration(
     for (what, number) in [("id", wanted.id.map(|id| id.0)), ("version", wanted.version)] {
         let Some(number) = number.filter(|number| *number > IMPORTED_NUMBER_MAX) else { continue };
         let why = format!(
-            "the {what} {number} is too large: an imported schema's {what} is at most \
-         {IMPORTED_NUMBER_MAX}"
+            "the {what} {number} is too large: an imported schema's {what} is at most {IMPORTED_NUMBER_MAX}"
         );
         return Err(SchemaRefusal::InvalidSchema(why));
     }

@@ -269,7 +269,7 @@ impl SchemaRegistry {
             });
             if is_there {
                 let why = "cannot switch to IMPORT mode because there are subjects already: delete them \
-                 first, or switch anyway with --force (force=true in the REST API)";
+                    first, or switch anyway with --force (force=true in the REST API)";
                 return Err(SchemaRefusal::NotPermitted(why.to_owned()));
             }
         }

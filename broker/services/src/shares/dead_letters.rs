@@ -47,7 +47,8 @@ impl ShareGroups {
         let name = settings.dead_letter_topic.as_deref().unwrap_or_default();
         let topic = self.cluster.topic(name).ok_or_else(|| {
             format!(
-                "the topic {name} does not exist: create it with errors.deadletterqueue.group.enable=true"
+                "the topic {name} does not exist: create it with the topic config \
+                 errors.deadletterqueue.group.enable=true"
             )
         })?;
         check_dead_letter_topic(&topic)?;
@@ -62,8 +63,8 @@ impl ShareGroups {
                 }
                 Ok(_) | Err(_) => {
                     return Err(format!(
-                        "the original records cannot be read from topic {} at the moment. If this \
-                     persists, check that topic's partitions with `raftline cluster health`",
+                        "they must be copied from topic {}, which cannot be read at the moment. If this \
+                         persists, run `raftline cluster health`",
                         handle.topic
                     ));
                 }
@@ -103,8 +104,9 @@ impl ShareGroups {
         match reply.await.map(produced) {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(ProduceError::DiskFull { .. })) => Err(invalid(format!(
-                "the disk is full on a broker that leads a partition of topic {}",
-                topic.name
+                "the disk is full on the leader of partition {}/{}",
+                topic.name,
+                partition.unwrap_or_default().index
             ))),
             Ok(Err(ProduceError::TooLarge { .. })) => Err(invalid(format!(
                 "a dead-letter record exceeds the max.message.bytes of topic {}: raise that config",

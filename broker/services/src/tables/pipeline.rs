@@ -261,7 +261,8 @@ impl Tables {
         match self.regions.ask(group, Operation::Commands(commands), None, Duration::ZERO).await {
             Ok(Outcome::Replies(replies)) => Ok(replies),
             Err(TableError::DiskFull) => Err(
-                "MISCONF the command had no effect, because the disk of the table's leader is full. Free some space",
+                "MISCONF the command had no effect, because the disk is full on the broker that leads this \
+                 key's partition. Run `raftline cluster health` to find that broker, and free some space",
             ),
             Ok(_) | Err(TableError::OutcomeUnknown) if may_write => Err(OUTCOME_UNKNOWN),
             _ => Err(NO_LEADER),
@@ -276,8 +277,10 @@ impl Tables {
     ) -> Result<(), &'static str> {
         let clock = self.regions.clock;
         let found = self.redis_table(&table.topic.name, Some(table)).ok();
-        let found =
-            found.filter(|found| found.topic.id == table.topic.id).ok_or("ERR the table was deleted")?;
+        let found = found.filter(|found| found.topic.id == table.topic.id).ok_or(
+            "ERR the command failed, because the topic that stored the Redis keys was deleted. Its keys are \
+             lost",
+        )?;
         if !Arc::ptr_eq(&std::mem::replace(table, found), table) {
             return Ok(());
         }
@@ -299,11 +302,11 @@ pub fn error_reply(text: &str) -> Bytes {
 }
 
 /// Clients repeat a command after `CLUSTERDOWN` or `TRYAGAIN`, so an unknown outcome needs a code that they do not know.
-const OUTCOME_UNKNOWN: &str = "TIMEOUT the command may or may not have taken effect, because the table's leader did not \
-     answer. Read the key before you repeat it";
+const OUTCOME_UNKNOWN: &str = "TIMEOUT the command may or may not have taken effect, because the broker \
+    that leads this key's partition did not answer. Read the key before you repeat it";
 
-const NO_LEADER: &str = "CLUSTERDOWN the command had no effect, because the table has no leader that can serve it. Try \
-     again, and check `raftline cluster health`";
+const NO_LEADER: &str = "CLUSTERDOWN the command had no effect, because this key's partition has no working \
+    leader. Try again, and check `raftline cluster health`";
 
 const SPLIT_STALLED: &str = "TRYAGAIN the command had no effect, because its hash slot is moving to a new \
      partition of the table. Try again. If this persists, run `raftline cluster health`";

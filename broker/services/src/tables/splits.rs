@@ -92,8 +92,8 @@ impl Tables {
         let begun = match usage.middle_slot.and_then(|slot| u16::try_from(slot).ok()) {
             Some(slot) => self.begin_split(topic, slot, None).await.map_err(|refused| refused.text),
             None => {
-                Err("all keys of the region are in one hash slot, and a slot cannot be divided. Spread the \
-                     keys over more hash tags, or store less data in each key"
+                Err("all its keys are in one hash slot. Use more distinct hash tags, or store less data in \
+                    each key"
                     .to_owned())
             }
         };
@@ -105,8 +105,8 @@ impl Tables {
                 partition,
                 bytes,
                 why,
-                "a Redis table region (a partition that owns a range of hash slots) exceeds \
-                 raftline.table.region.bytes, but cannot be split"
+                "a partition with Redis keys exceeds raftline.table.region.bytes, but cannot be split, so \
+                 it keeps growing"
             );
         }
     }
@@ -116,11 +116,13 @@ impl Tables {
         let [source, target] = [split.source, split.target].map(|partition| table.partition(partition).group);
         let (partition, slot, clock) =
             (self.regions.view.name_of(source), split.slots.start, self.regions.clock);
+        let target_index = split.target.0;
         tracing::info!(
             partition,
             slot,
-            target = split.target.0,
-            "splitting a Redis table region: moving its hash slots {slot} and higher to a new partition"
+            target = target_index,
+            "splitting a partition with Redis keys: moving its hash slots {slot} and higher to the new \
+             partition {target_index}"
         );
         let is_running = || {
             let current = self.redis_table(&table.topic.name, Some(&table)).ok();
@@ -135,7 +137,7 @@ impl Tables {
                 answer.map(|outcome| SplitStep::after(split, outcome)).map_err(|error| {
                     let asked = self.regions.view.name_of(group);
                     let cause = error.as_str_name().to_lowercase().replace('_', " ");
-                    format!("partition {asked} did not confirm a step of the split ({cause})")
+                    format!("a request to partition {asked} failed ({cause})")
                 })
             };
             let next = match step {
@@ -153,7 +155,12 @@ impl Tables {
                     if committed.is_ok() {
                         self.splits.add(1);
                         let took = clock.monotonic().since(began);
-                        tracing::info!(partition, slot, ?took, "finished splitting a Redis table region");
+                        tracing::info!(
+                            partition,
+                            slot,
+                            ?took,
+                            "finished splitting a partition with Redis keys"
+                        );
                     }
                     committed.map(|_| SplitStep::Wait).map_err(|refused| refused.text)
                 }
@@ -164,8 +171,8 @@ impl Tables {
                         partition,
                         slot,
                         why,
-                        "splitting a Redis table's partition at hash slot {slot} is delayed. The broker \
-                     retries automatically, so no action is needed unless this persists"
+                        "splitting a partition with Redis keys at hash slot {slot} is delayed. The broker \
+                         retries automatically. If this persists, run `raftline cluster health`"
                     );
                 }
                 SplitStep::Wait

@@ -169,15 +169,15 @@ impl GroupError {
     pub fn message(&self) -> &str {
         match self {
             Self::UnknownServerError => {
-                "the group's partition assignment exceeds the limit of 4 MiB. \
-             Subscribe to fewer partitions, or split the consumers into several groups"
+                "the group's partition assignment exceeds the limit of 4 MiB. Subscribe to fewer \
+                 partitions, or split the consumers into several groups"
             }
             Self::UnknownTopicOrPartition => "the topic or partition does not exist",
             Self::OffsetMetadataTooLarge => "the offset's metadata is longer than offset.metadata.max.bytes",
             Self::CoordinatorLoadInProgress => "the coordinator is temporarily unavailable; try again",
             Self::CoordinatorNotAvailable => {
-                "the coordinator timed out while saving the change, so the \
-             request may or may not take effect; try again"
+                "the coordinator timed out while saving the change, so the request may or may not take \
+                 effect; try again"
             }
             Self::NotCoordinator => {
                 "this broker is not the group's coordinator; find the coordinator and try again"
@@ -193,31 +193,41 @@ impl GroupError {
             Self::InvalidSessionTimeout => "the session timeout is outside the range that the broker allows",
             Self::RebalanceInProgress => "the group is rebalancing; rejoin the group",
             Self::InvalidCommitOffsetSize => {
-                "the offsets were not committed, because a limit was \
-             reached: 100,000 offsets per group, or 20,000 groups or 200,000 offsets in open transactions \
-             per coordinator. Delete unused offsets or groups"
+                "the offsets were not committed, because the group's coordinator cannot store any more. \
+                 Delete unused groups or offsets, and finish open transactions. A group can have at most \
+                 100,000 offsets"
             }
             Self::InvalidRequest(reason) => reason,
-            Self::InvalidTxnState => "the producer has no open transaction that includes the group's offsets",
+            Self::InvalidTxnState => {
+                "the producer has no open transaction that includes the group's offsets. The transaction \
+                 may have timed out: abort it, and send the offsets in a new one"
+            }
             Self::NonEmptyGroup => "the group has members",
             Self::GroupIdNotFound => {
-                "the group does not exist, or this request is for the wrong \
-             group.protocol (classic or consumer). `raftline group list` shows which groups exist"
+                "the group was not found. Check its id with `raftline group list`. If it is listed, its \
+                 consumers use a different group.protocol than this client expects"
             }
             Self::MemberIdRequired { .. } => {
                 "a member id is required; join again with the id in this response"
             }
             Self::GroupMaxSizeReached => {
-                "the consumer cannot join, usually because the group is full: \
-             raise the brokers' --group-max-size. Otherwise a fixed limit was reached: 4 MiB of \
-             subscriptions per group, or 20,000 groups or 1,000 regex subscriptions per coordinator"
+                "the consumer cannot join, because the group is full. Raise the brokers' --group-max-size. \
+                 If the group has fewer members than that, its coordinator is full instead: delete unused \
+                 groups, or subscribe to fewer topics and patterns"
             }
-            Self::FencedInstanceId => "another member has taken over this instance id",
+            Self::FencedInstanceId => {
+                "another consumer with the same group.instance.id has replaced this one. Give each consumer \
+                 its own group.instance.id"
+            }
             Self::GroupSubscribedToTopic => "a member of the group is subscribed to the topic",
             Self::FencedMemberEpoch => {
-                "the member's epoch is fenced; give up all partitions and rejoin the group"
+                "the consumer's membership is out of date, so it must give up its partitions and rejoin the \
+                 group. Kafka clients do this automatically"
             }
-            Self::UnreleasedInstanceId => "the instance id is still in use by another member",
+            Self::UnreleasedInstanceId => {
+                "another consumer in the group still uses this group.instance.id. Give each consumer its \
+                 own, or wait until the other one has left or its session has timed out"
+            }
             Self::UnsupportedAssignor => "the assignor is not supported; use 'uniform' or 'range'",
             Self::StaleMemberEpoch => "the member's epoch is stale; try again after the next heartbeat",
             Self::InvalidRegularExpression { reason } => reason,

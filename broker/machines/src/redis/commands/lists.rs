@@ -170,8 +170,8 @@ pub(super) fn find(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
 const ZERO_RANK: &str = "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... or use \
      negative to start from the end of the list";
 
-const NO_POSITION: &str = "ERR no item can be added here, because the list has run out of internal \
-     position numbers. Move its items to a new list";
+const NO_POSITION: &str = "ERR no item can be added here, because the list has reached an internal limit on \
+    insertions at this place. Move its items to a new list";
 
 fn at_index(items: &SortedCells, index: i64) -> Option<&Cell> {
     items.nth(if index < 0 { items.len().checked_sub(magnitude(index))? } else { magnitude(index) })

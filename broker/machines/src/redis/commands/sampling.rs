@@ -20,7 +20,7 @@ pub(super) fn sample(CommandCall { db, args, out }: CommandCall<'_>, kind: Kind)
     };
     if count.is_some_and(|count| count < 0 && count.unsigned_abs() > SAMPLES_MAX) {
         return Err(
-            "ERR value is out of range: at most 1,000,000 elements can be drawn with repetitions".into()
+            "ERR value is out of range: a negative count can request at most 1,000,000 elements".into()
         );
     }
     let len = db.read(args[1], kind)?.len();

@@ -28,7 +28,8 @@ impl Queue {
             if first > last || previous.replace(last) >= Some(first) {
                 return Err(Failure::new(
                     Code::InvalidRequest,
-                    "acknowledged offsets must ascend without overlap",
+                    "the client sent acknowledgements whose offsets overlap or are not in ascending order. \
+                     This is a bug in the client library: upgrade it",
                 ));
             }
             self.check(*verdict)?;
