@@ -91,8 +91,8 @@ fn cause(code: &str, detail: &str) -> String {
         "OPTIONAL_PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL"
         | "REQUIRED_PROPERTY_ADDED_TO_OPEN_CONTENT_MODEL"
         | "REQUIRED_PROPERTY_WITH_DEFAULT_ADDED_TO_OPEN_CONTENT_MODEL" => format!(
-            "only the reader defines the property `{detail}`. The writer allows additional properties, so \
-             its data may have any value under that name"
+            "only the reader defines the property `{detail}`, but the writer allows additional properties, \
+             so its data may have any value under that name"
         ),
         "ITEM_REMOVED_FROM_CLOSED_CONTENT_MODEL" => {
             format!("the writer allows an array item at index {detail}, but the reader does not")
