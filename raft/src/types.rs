@@ -444,15 +444,16 @@ impl fmt::Display for Alarm {
             ),
             Self::TruncateCommitted { from, commit } => write!(
                 formatter,
-                "this replica refused to let the leader overwrite its log from entry {from}, because the \
-                 log is committed through entry {commit}. Other replicas have lost acknowledged entries. \
-                 Back up this broker's data directory, which may hold the only copy. Then look at the \
-                 other brokers' disks for errors, and see docs/recovery.md"
+                "other replicas have lost acknowledged entries, and this broker may hold the only copy. \
+                 Back up its data directory, then see docs/recovery.md. Detail: this replica refused to \
+                 let the leader overwrite its log from entry {from}, because the log is committed through \
+                 entry {commit}"
             ),
             Self::MatchPastEnd { node, claimed, last } => write!(
                 formatter,
                 "broker {node} acknowledged entries through index {claimed}, but the leader's log ends at \
-                 index {last}. This is a bug in Raftline: keep the logs of both brokers and report it"
+                 index {last}. This is a bug in Raftline: keep both brokers' data directories, and report \
+                 it with `raftline debug bundle`"
             ),
             Self::Lost { leader, vouched, last } => write!(
                 formatter,
@@ -471,13 +472,14 @@ impl fmt::Display for Alarm {
             Self::NoTermLeft { term } => write!(
                 formatter,
                 "this replica can no longer be elected, because its Raft term {term} is the highest \
-                 possible. This indicates a bug: report it with `raftline debug bundle`. To keep writing, \
-                 move the data to a new topic"
+                 possible. This indicates a bug: report it with `raftline debug bundle`. If the partition \
+                 is left without a leader, write to a new topic instead"
             ),
             Self::MalformedAppend { from, entry } => write!(
                 formatter,
                 "rejected entries from broker {from}, because entry {} of term {} is out of order. This is \
-                 a bug in Raftline: keep that broker's log and report it",
+                 a bug in Raftline: keep that broker's data directory, and report it with `raftline debug \
+                 bundle`",
                 entry.index, entry.term
             ),
         }

@@ -6,8 +6,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 /// The operator advice that is appended to messages about a corrupt log.
-pub const CORRUPTION_ADVICE: &str = "Check the disk for faults. If other replicas exist, Raftline repairs \
-    this one from them. Otherwise restore an intact copy of the log, and restart the broker";
+pub const CORRUPTION_ADVICE: &str = "Check the disk for faults. If other replicas exist, Raftline \
+    automatically repairs this one from them. Otherwise restore an intact copy of the log, and restart the \
+    broker";
 
 /// The reason why a log could not be opened. Nothing on disk was changed.
 #[derive(Debug, thiserror::Error)]
@@ -49,8 +50,9 @@ pub enum OpenError {
     },
     /// The directory belongs to another group: it was moved or copied.
     #[error("{}: this segment comes from another partition's log (it belongs to Raft group {found}, not to \
-        Raft group {expected}). Log directories were mixed up. Stop the broker and put the right directory \
-        back. If that directory is lost, move this one away, and the broker rebuilds the replica", file.display())]
+        Raft group {expected}). Log directories were mixed up. Stop the broker, and replace the directory \
+        that holds this file with the original one. If the original is lost, just move the wrong directory \
+        away, and the broker rebuilds the replica", file.display())]
     WrongGroup {
         file: PathBuf,
         /// The group whose log was being opened.
@@ -100,8 +102,8 @@ pub enum Damage {
     Header(#[from] HeaderError),
     /// The segment continues after an entry that the log lacks, so an earlier segment is missing or corrupt.
     #[error(
-        "an earlier segment is missing or corrupt, so the log lacks entry {} of term {}, which comes just \
-         before this file",
+        "the gap is just before this file: an earlier segment is missing or corrupt, so the log lacks \
+         entry {} of term {}",
         previous.index, previous.term
     )]
     Detached {
@@ -174,8 +176,7 @@ pub struct AppendError {
 #[derive(Debug, thiserror::Error)]
 pub enum CompactionError {
     /// Only durable entries can be compacted.
-    #[error("the newest entries are not fsynced yet (entry {through} is needed, entry {} is fsynced). No \
-        action is needed", durable.index)]
+    #[error("it must wait until the log is fsynced through entry {through}. No action is needed")]
     NotDurable {
         /// The entry through which the log was to be compacted.
         through: Index,
@@ -183,14 +184,14 @@ pub enum CompactionError {
         durable: EntryId,
     },
     /// Another job for this log is running, or its result has been neither installed nor dropped.
-    #[error("a compaction of this log is already running")]
+    #[error("a compaction of this log is already running. No action is needed")]
     Running,
     /// The job's cancel flag was set.
     #[error("the compaction was cancelled")]
     Cancelled,
     /// The log was trimmed or reset while the job ran.
-    #[error("{}: the compaction was abandoned, because this segment was deleted or replaced meanwhile, for \
-        example by retention. No action is needed", file.display())]
+    #[error("{}: this segment was deleted or replaced during the compaction, for example by retention. No \
+        action is needed", file.display())]
     Changed {
         /// The segment file that was removed or replaced.
         file: PathBuf,

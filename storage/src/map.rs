@@ -219,9 +219,9 @@ fn handle_signal() -> io::Result<()> {
         Ok(())
     } else {
         Err(io::Error::other(
-            "the operating system did not let the broker handle the signal SIGBUS, which \
-            it needs to read log files safely. Allow the sigaction system call in the broker's sandbox, \
-            and restart the broker",
+            "the broker cannot read log files safely, because it was not allowed to install a signal \
+             handler (SIGBUS). Allow the sigaction system call in the container's or service's seccomp \
+             profile, and restart the broker",
         ))
     }
 }

@@ -271,10 +271,7 @@ fn name(header: SegmentHeader, bytes: u64) -> SealedSegment {
 }
 
 fn misfit() -> io::Error {
-    io::Error::new(
-        io::ErrorKind::InvalidData,
-        "the segment files received from the leader do not match the list of files that the leader announced",
-    )
+    io::Error::new(io::ErrorKind::InvalidData, "the copied segment files are incomplete or out of order")
 }
 
 const PARTIAL: &str = ".shipping";

@@ -108,14 +108,14 @@ pub const KEYS: &[Key] = &[
         "hostname-pattern",
         "PATTERN",
         "Take the node id and the rack from the host name, unless other options set them. Examples: \
-         kafka-{id} or kafka-{id}.{rack}. If hosts are numbered from 0, write kafka-{id-1}: host kafka-0 \
-         then gets node id 1",
+         kafka-{id} or kafka-{id}.{rack}. If hosts are numbered from 0, write kafka-{id-1}, which says \
+         that a host's number is its node id minus 1",
     ),
     unset(
         "hostname",
         "NAME",
-        "Host name for --hostname-pattern, and for the placeholder {hostname} in addresses and paths [default: \
-         the machine's host name]",
+        "Use this name instead of the machine's host name. It is matched against --hostname-pattern, and \
+         replaces {hostname} in addresses and paths",
     ),
     Key {
         dev_default: Some("dev"),
@@ -131,8 +131,8 @@ pub const KEYS: &[Key] = &[
         default: Some("false"),
         dev_default: None,
         arity: Arity::Switch,
-        help: "Disable the check that stops a broker from starting on a copy of a data directory. Prefer \
-            --adopt-copy-token, which allows only one specific copy",
+        help: "Allow the broker to start on any copy of a data directory. An outdated copy can lose \
+            acknowledged records, so prefer --adopt-copy-token, which allows one specific copy",
     },
     unset(
         "adopt-copy-token",
@@ -146,8 +146,8 @@ pub const KEYS: &[Key] = &[
         "[SCHEME://]HOST:PORT",
         "127.0.0.1:9192",
         "gRPC listener for clients and brokers; port 0 picks a free port. SCHEME is tls, mtls, sasl, \
-         sasl+tls or sasl+mtls. To also accept clients without TLS or a login, write for example \
-         optional+tls://HOST:PORT",
+         sasl+tls or sasl+mtls. Without it, there is no TLS and no login. With the prefix optional+, as in \
+         optional+sasl+tls, clients may skip both",
     ),
     unset(
         "advertise-grpc",
@@ -160,8 +160,8 @@ pub const KEYS: &[Key] = &[
         ..unset(
             "kafka",
             "[NAME=][SCHEME://]HOST:PORT",
-            "Kafka listener; port 0 picks a free port. Repeat the option for several listeners, and give \
-             each a NAME [default: none]",
+            "Kafka listener; port 0 picks a free port. SCHEME is as for --grpc, such as sasl+tls. Repeat \
+             the option for several listeners, and give each a NAME [default: none]",
         )
     },
     Key {
@@ -178,8 +178,8 @@ pub const KEYS: &[Key] = &[
         ..unset(
             "http",
             "[SCHEME://]HOST:PORT",
-            "HTTP listener for the schema registry, health checks and metrics; port 0 picks a free port \
-             [default: none]",
+            "HTTP listener for the schema registry, health checks and metrics; port 0 picks a free port. \
+             SCHEME is as for --grpc: use tls for HTTPS [default: none]",
         )
     },
     unset(
@@ -192,7 +192,8 @@ pub const KEYS: &[Key] = &[
         ..unset(
             "etcd",
             "[SCHEME://]HOST:PORT",
-            "Listener for etcd's clients, such as etcdctl; port 0 picks a free port [default: none]",
+            "Listener for etcd's clients, such as etcdctl; port 0 picks a free port. SCHEME is as for \
+             --grpc, such as tls [default: none]",
         )
     },
     unset(
@@ -211,7 +212,8 @@ pub const KEYS: &[Key] = &[
         ..unset(
             "redis",
             "[SCHEME://]HOST:PORT",
-            "Listener for Redis clients, such as redis-cli; port 0 picks a free port [default: none]",
+            "Listener for Redis clients, such as redis-cli; port 0 picks a free port. SCHEME is as for \
+             --grpc, such as tls [default: none]",
         )
     },
     unset(
@@ -269,8 +271,8 @@ pub const KEYS: &[Key] = &[
     unset(
         "shards",
         "N",
-        "Number of threads that process partitions; can be changed on restart [default: 1 with up to two \
-         CPU cores, otherwise one per core]",
+        "Number of threads that process partitions; can be changed on restart [default: one per CPU core, \
+         but only one if the machine has two cores]",
     ),
     one("workers", "N", "2", "Number of network threads"),
     Key {
@@ -307,7 +309,8 @@ pub const KEYS: &[Key] = &[
     unset(
         "otlp-endpoint",
         "URL",
-        "Send traces to this collector, by OTLP over gRPC; needs a build with --features otlp",
+        "Send traces to this collector, by OTLP over gRPC. The released packages do not support this \
+         option: see docs/tracing.md to build a broker that does",
     ),
     unset(
         "disk-reserve",
@@ -415,9 +418,9 @@ pub const KEYS: &[Key] = &[
         "lease-clock-drift-percent",
         "PERCENT",
         "0",
-        "Enable leader leases, which let a leader serve linearizable gRPC reads without contacting its \
-         followers. The value is the largest expected difference in clock speed between two brokers, in \
-         percent; 0 disables leases",
+        "Largest expected difference in speed between two brokers' clocks, in percent. A value above 0 \
+         enables leader leases, with which a leader can serve up-to-date gRPC reads without contacting its \
+         followers",
     ),
     one(
         "replace-voter-after-ms",
@@ -552,7 +555,12 @@ pub const KEYS: &[Key] = &[
     },
     Key {
         arity: Arity::Many,
-        ..unset("max-connections-per-address", "[LISTENER=]N", "Connection limit for each client IP address")
+        ..unset(
+            "max-connections-per-address",
+            "[LISTENER=]N",
+            "Maximum number of connections from one IP \
+            address to each listener. LISTENER is as for --max-connections [default: no limit after login]",
+        )
     },
     Key {
         arity: Arity::Many,
@@ -571,7 +579,8 @@ pub const KEYS: &[Key] = &[
             "log-level",
             "FILTER",
             "info",
-            "Log level: error, warn, info, debug or trace; can be set per module",
+            "Log level: error, warn, info, debug or trace. Add MODULE=LEVEL for one part of the broker, as \
+             in info,raftline_peer=debug",
         )
     },
 ];

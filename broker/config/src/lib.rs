@@ -337,7 +337,8 @@ fn resolve(values: &Values, cores: usize) -> Result<Config, ConfigError> {
         })?,
         log_level: reader.required(
             "log-level",
-            "a filter such as info or raftline_broker=debug,info",
+            "error, warn, info, debug or trace, optionally with a level for one module, as in \
+             info,raftline_peer=debug",
             |text| crate::logging::filter(text).map(|_| text.to_owned()),
         )?,
         peers,
@@ -452,10 +453,7 @@ impl Reader<'_> {
         if peers.len() > VOTERS_MAX {
             return Err(self.invalid(
                 "peer",
-                &format!(
-                    "at most {VOTERS_MAX} initial brokers. Add more \
-                brokers afterwards with --join"
-                ),
+                &format!("at most {VOTERS_MAX} initial brokers. Add more brokers afterwards with --join"),
             ));
         }
         Ok(Some(peers))
@@ -504,8 +502,9 @@ impl Reader<'_> {
                 if host == bound && port != listening && listening != "0" =>
             {
                 let expected = format!(
-                    "{own}, which is this broker's address in --peer. Other brokers connect to that address, \
-                     so the gRPC listener must use its port. If the ports must differ, set --advertise-grpc"
+                    "{own}, which is this broker's address in --peer. Other brokers connect to that \
+                     address, so the gRPC listener must use its port. If that port is forwarded to this \
+                     listener, also pass --advertise-grpc {own}"
                 );
                 Err(self.invalid("grpc", &expected))
             }

@@ -106,12 +106,10 @@ pub fn command(name: &'static str) -> Command {
              RAFTLINE_DATA_DIR\nin the environment, and data-dir in the file. Flags override the \
              environment, which overrides the file.",
         )
-        .arg(
-            Arg::new("config")
-                .long("config")
-                .value_name("FILE")
-                .help("Read the same keys from this file: TOML, or JSON if it ends in .json"),
-        )
+        .arg(Arg::new("config").long("config").value_name("FILE").help(
+            "Read options from this file, named like the flags without the leading dashes. The \
+                    format is TOML, or JSON if the name ends in .json",
+        ))
         .arg(
             Arg::new("print-config")
                 .long("print-config")
@@ -119,7 +117,7 @@ pub fn command(name: &'static str) -> Command {
                 .value_parser(["text", "json"])
                 .num_args(..=1)
                 .default_missing_value("text")
-                .help("Print every key with its value and source, then exit"),
+                .help("Print the value of every option and where it was set, then exit"),
         )
         .arg(Arg::new("check").long("check").action(ArgAction::SetTrue).conflicts_with("print-config").help(
             "Validate the configuration and certificates, then exit; the exit code is 0 if they are \

@@ -42,12 +42,14 @@ impl TablesConfig {
 
 impl Reader<'_> {
     pub(crate) fn tables(&self) -> Result<TablesConfig, ConfigError> {
-        let expected = "1 to 249 letters, digits, dots, underscores or dashes. A table is stored as a \
-            topic, so names of internal topics such as __consumer_offsets are reserved";
         let table = |key| {
-            self.required(key, expected, |name| {
-                (check_topic_name(name).is_ok() && !is_internal(name)).then(|| name.to_owned())
-            })
+            let expected = "a name of 1 to 249 letters, digits, dots, underscores or dashes";
+            let name =
+                self.required(key, expected, |name| check_topic_name(name).is_ok().then(|| name.to_owned()))?;
+            if is_internal(&name) {
+                return Err(self.unusable(key, "an internal topic has that name. Choose another name"));
+            }
+            Ok(name)
         };
         let config = TablesConfig {
             etcd_table: table("etcd-table")?,

@@ -227,7 +227,7 @@ fn unknown_variables_are_reported_with_a_suggestion() {
 fn an_invalid_log_level_is_rejected() {
     for text in ["inof", "info,raftlined", "verbose"] {
         let found = error(&[BASE, &["--log-level", text]].concat(), &[]);
-        assert!(found.contains("`log-level`") && found.contains("raftline_broker=debug,info"), "{found}");
+        assert!(found.contains("`log-level`") && found.contains("info,raftline_peer=debug"), "{found}");
     }
     for text in ["warn", "raftline_broker=debug,info", "off", "DEBUG", "h2=info", "raftline_broker"] {
         assert_eq!(config(&[BASE, &["--log-level", text]].concat(), &[]).log_level, text);

@@ -140,6 +140,7 @@ impl Engine {
         };
         let capacity = capacity::of_this_process(&data_dir).map_err(EngineError::DiskSize)?;
         tracing::info!(
+            replicas = capacity.replicas, bound = %capacity.bound,
             "this broker can hold at most {} replicas, limited by {}. Every replica uses some of that \
              resource, so increase it if you need more replicas",
             capacity.replicas,

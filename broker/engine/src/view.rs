@@ -202,9 +202,9 @@ impl NodeView {
         if tokio::time::timeout(wait, known).await.is_err() {
             let late: Vec<NodeId> = self.alive().into_iter().filter(lacks).collect();
             tracing::info!(
-                brokers = %late.iter().map(NodeId::to_string).collect::<Vec<_>>().join(","),
+                late = %late.iter().map(NodeId::to_string).collect::<Vec<_>>().join(","),
                 "some brokers are slow to apply a metadata change, so they may briefly return outdated \
-                 metadata"
+                 metadata. `late` lists their ids"
             );
         }
     }

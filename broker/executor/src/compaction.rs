@@ -157,7 +157,8 @@ impl<D: Disk> Executor<D> {
                     outside.compact(CompactionJob { group, compaction: compaction.with_aborted(aborted) });
                 }
                 Err(error) => {
-                    tracing::warn!(partition = self.logs.name_of(group), %error, "failed to start a log compaction; retrying later");
+                    tracing::warn!(partition = self.logs.name_of(group), %error, "a log compaction could \
+                        not start and is postponed");
                     self.logs.dirty.insert(group);
                     answers.push(Event::CompactionFailed { group });
                 }
@@ -199,7 +200,8 @@ impl<D: Disk> Executor<D> {
                     }
                     CompactionError::Cancelled => {}
                     _ => {
-                        tracing::warn!(partition = self.logs.name_of(group), %error, "failed to compact a log; retrying later");
+                        tracing::warn!(partition = self.logs.name_of(group), %error, "a log compaction did \
+                            not finish and is postponed");
                     }
                 }
             }

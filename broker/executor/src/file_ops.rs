@@ -255,8 +255,8 @@ impl<D: Disk> Executor<D> {
                 Err(error) if is_out_of_descriptors(&error) => self.deletions.rename_again(group),
                 Err(error) => {
                     let reason = format!(
-                        "the replica is no longer needed here, but its directory {} could \
-                        not be deleted: {error}. Fix the cause, then restart the broker",
+                        "the replica was being removed from this broker, but its directory {} could not be \
+                         deleted: {error}. Fix the cause, then restart the broker",
                         self.group_dir(group).display()
                     );
                     self.fail(group, FailureCause::Other, reason, outside, answers);

@@ -36,9 +36,9 @@ pub fn open_journal<D: Disk>(
     let (opened, replayed) = opened.map_err(|source| StateError::Io { file: file.clone(), source })?;
     let Replayed { records, was_damaged, is_torn, .. } = replayed;
     if was_damaged {
-        tracing::warn!(file = %file.display(), intact_records = records,
-            "the write-ahead journal was damaged: check the disk. Replicas that lost entries are taken \
-             offline and repaired automatically");
+        tracing::warn!(file = %file.display(), records,
+            "the write-ahead journal was damaged, and {records} of its records were intact. Check the \
+             disk. Replicas that lost entries are taken offline and repaired automatically");
     } else if records > 0 || is_torn {
         tracing::info!(shard, records, is_torn, "journal replayed");
     }

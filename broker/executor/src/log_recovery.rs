@@ -142,12 +142,12 @@ impl<D: Disk> Executor<D> {
                 let (partition, last) = (self.logs.name_of(group), log.last());
                 if recovery.bytes_cut > 0 {
                     tracing::warn!(
-                        partition, dir = %dir.display(), last_log_index = %last.index, bytes_cut = recovery.bytes_cut,
+                        partition, dir = %dir.display(), %last, bytes_cut = recovery.bytes_cut,
                         "log recovered: incomplete data at its end (a torn tail) was truncated. This is \
                          expected after a crash or power cut that interrupted a write, and needs no action"
                     );
                 } else if recovery.bytes_settled > 0 {
-                    tracing::info!(partition, last_log_index = %last.index, bytes_fsynced = recovery.bytes_settled,
+                    tracing::info!(partition, %last, bytes_settled = recovery.bytes_settled,
                         "log recovered: its newest data was intact, and is now fsynced. No action is needed");
                 }
                 tracing::debug!(partition = self.logs.name_of(group), ?recovery, "log opened");
@@ -219,9 +219,9 @@ impl<D: Disk> Executor<D> {
     fn warn_of_shortage(&self, first: GroupId, logs: usize, now: Monotonic) {
         if self.shortages.may_warn(now) {
             let first = self.logs.name_of(first);
-            tracing::warn!(first_partition = %first, partitions_waiting = logs,
-                "some partitions' logs cannot be opened because no file descriptor is available: raise the \
-                 limit (ulimit -n) and restart the broker");
+            tracing::warn!(%first, logs,
+                "partition logs cannot be opened because no file descriptor is available. This affects \
+                 {logs} of them, including {first}. Raise the limit (ulimit -n) and restart the broker");
         }
     }
 
@@ -361,18 +361,19 @@ impl<D: Disk> OpenJob<D> {
             && !files.is_empty()
         {
             let files: Vec<_> = files.iter().map(|file| file.display().to_string()).collect();
-            tracing::warn!(dir = %dir.display(), moved_to = %files.join(", "),
-                "a partition's directory held files that do not belong to its log. The broker moved them \
-                 out and opens the log again. Delete them unless you need them");
+            tracing::warn!(%group, dir = %dir.display(), files = %files.join(", "),
+                "the broker moved files out of a partition's directory, because they do not belong to its \
+                 log. `files` lists their new paths. You can delete those files");
             result = open();
         }
         for _ in 0..MENDED_MAX {
             let Err(OpenError::Corrupt { file, at, reason, .. }) = &result else { break };
+            let error = format!("{}: damaged at byte {at} ({reason})", file.display());
             let Ok(Some(mended)) = repair_with_snapshot(&disk, &dir, group, committed) else { break };
             tracing::warn!(
-                corrupt_file = %file.display(), at_byte = at, %reason,
-                "dropped a corrupt part of the log ({mended}). Nothing is lost, because the rest of the log \
-                 holds the same information. Check the disk"
+                %group, %error, dropped = %mended,
+                "dropped a corrupt part of the log. Nothing is lost, because the rest of the log holds the \
+                 same information. Check the disk"
             );
             result = open();
         }

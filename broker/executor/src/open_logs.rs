@@ -228,7 +228,7 @@ impl<D: Disk> OpenLogs<D> {
         match written {
             Ok(()) => {
                 if std::mem::take(&mut open.full) {
-                    tracing::info!(partition = (self.names)(group), last_log_index = %open.log.last().index,
+                    tracing::info!(partition = (self.names)(group), last = %open.log.last(),
                         "appends succeed again after an earlier write error");
                 }
             }
@@ -238,7 +238,7 @@ impl<D: Disk> OpenLogs<D> {
                     group == GroupId::COORDINATOR && source.kind() == io::ErrorKind::StorageFull;
                 // Log only the first failure, because a leader retries several times a second.
                 if !std::mem::replace(&mut open.full, true) {
-                    tracing::warn!(partition = (self.names)(group), last_log_index = %last.index, error = %source,
+                    tracing::warn!(partition = (self.names)(group), %last, error = %source,
                         "failed to append to the log: check the disk and its free space. This replica \
                          stores no new records until a retry succeeds");
                 }
@@ -328,7 +328,7 @@ impl<D: Disk> Executor<D> {
                 if open.log.has_pending_segment() {
                     let last = open.log.last();
                     tracing::warn!(
-                        partition = self.logs.name_of(group), last_log_index = %last.index,
+                        partition = self.logs.name_of(group), %last,
                         "there is no disk space for the log's next segment file, so this replica cannot \
                          store new records. Free some disk space"
                     );

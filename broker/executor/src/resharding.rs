@@ -71,7 +71,7 @@ impl<D: Disk> Resharding<'_, D> {
                 // Only a running broker can free disk space.
                 Err(StateError::Io { source, .. }) if source.kind() == io::ErrorKind::StorageFull => {
                     settle(self.disk, self.data_dir, self.promised)?;
-                    "the disk has no space for the files that the change needs"
+                    "the disk is full"
                 }
                 Err(error) => return Err(ShardDirsError::State(error).into()),
             }

@@ -20,8 +20,8 @@ pub enum ShardDirsError {
     /// The directory was written with a different number of shards than its identity file records.
     #[error(
         "{data_dir} has {found} `shard-N` subdirectories (one per partition thread), but the broker \
-         expected {configured}. If you added or removed one, undo that. Otherwise start the broker once \
-         with --shards {found}, which deletes nothing"
+         expected {configured}. If you added or removed one, undo that. Otherwise start the broker with \
+         --shards {found} to match the directory. You can change --shards at a later restart"
     )]
     Count {
         data_dir: PathBuf,
@@ -32,9 +32,9 @@ pub enum ShardDirsError {
     },
     /// A Raft group's vote is stored in the file of a shard that does not own that group.
     #[error(
-        "{file} does not match the data directory's `identity` file, so one of them was restored from an \
-         older backup. Restore the latest version of both, or replace the data directory \
-         (docs/recovery.md). Detail: they disagree about Raft group {group}"
+        "{file} does not match the data directory's `identity` file, so one of the two is an old copy. \
+         Restore the latest version of both. If they are lost, rebuild the broker with `raftline cluster \
+         replace`. Detail: they put the log groups/{group} in different shard directories"
     )]
     Misplaced { file: PathBuf, group: GroupId },
     /// A shard's file of Raft terms and votes is missing.
@@ -47,16 +47,17 @@ pub enum ShardDirsError {
     /// A shard's file of Raft terms and votes is missing, and so are all logs. The broker may have been given the wrong
     /// directory, so it does not try to rebuild the file from its peers.
     #[error(
-        "{file} is missing, and so are all logs: this data directory has been emptied. Restore its contents. \
-         If they are lost, run `raftline cluster replace NODE`. After that command succeeds, delete the \
-         directory's remaining files and start this broker with --join"
+        "{file} is missing, and so are all logs: this data directory has been emptied. Restore its \
+         contents. If they are lost, run `raftline cluster replace` with this broker's id. Once the \
+         command waits for this broker, delete the directory's remaining files and start this broker with \
+         --join"
     )]
     Emptied { file: PathBuf },
     /// A shard's floors file, which records how far each log was fsynced, is missing or corrupt.
     #[error(
-        "{file} is {what}. It records how far each log is fsynced. Rebuilding it needs a majority of the \
-         brokers, so start the others and then this one. If that is not possible, restore the file or see \
-         `raftline cluster restore`"
+        "{file} is {what}. Without it, the broker cannot tell whether its logs lost data. It can recover \
+         with the help of a majority of the brokers, so start the others and then this one. If that is not \
+         possible, restore the file or see `raftline cluster restore`"
     )]
     Floors {
         file: PathBuf,
@@ -65,16 +66,17 @@ pub enum ShardDirsError {
     },
     /// A part of the directory was replaced by a copy.
     #[error(
-        "{file} is a copy, while the rest of the data directory is the original, so acknowledged data may \
-         be missing. Put the original file back"
+        "the broker's state file {file} is a copy, while the rest of the data directory is the original, \
+         so acknowledged data may be missing. Put the original file back"
     )]
     Copied { file: PathBuf },
     /// A shard's file of Raft terms and votes is an old copy: it has been opened fewer times than the identity file
     /// records.
     #[error(
-        "{file} is an old copy (it has been opened {found} times, but the latest file {promised} times), so \
-         it lacks this broker's recent votes in Raft elections. Put the latest file back. If that file is \
-         lost, run `raftline cluster replace NODE`. After that command succeeds, empty the data directory"
+        "{file} is an old copy, so it lacks this broker's recent votes in Raft elections. Put the latest \
+         file back. If that file is lost, run `raftline cluster replace` with this broker's id. Once the \
+         command waits for this broker, start it with an empty data directory and --join. Detail: found \
+         revision {found} of the file, expected {promised}"
     )]
     Older {
         file: PathBuf,
@@ -222,10 +224,10 @@ pub(crate) fn torn_logs<D: Disk>(replayed: Replayed, state: &StateFile<D>) -> BT
     let Replayed { is_torn, missing_groups: mut homeless, .. } = replayed;
     homeless.retain(|group| state.get(*group).floor > Position::ZERO);
     if !homeless.is_empty() {
-        let directories: Vec<_> = homeless.iter().map(|group| format!("groups/{group}")).collect();
-        tracing::warn!(directories = %directories.join(", "), "the log directories of some replicas are \
-            missing from the data directory. Putting them back may not restore their latest writes. Run \
-            `raftline cluster health` to see whether they are rebuilt from other replicas");
+        let groups: Vec<_> = homeless.iter().map(GroupId::to_string).collect();
+        tracing::warn!(groups = %groups.join(","), "the log directories of some replicas are missing from \
+            `groups/` in the data directory. Do not put them back if other replicas exist, because they \
+            may lack the latest writes. Run `raftline cluster health` to follow their rebuild");
     }
     state.groups().map(|(group, _)| group).filter(|_| is_torn).collect()
 }

@@ -23,7 +23,7 @@ pub enum IdentityError {
     #[error(
         "the data directory {} was moved or emptied (its `identity` file disappeared while the broker was \
          running). If the directory was moved, put it back. If its data is lost, run `raftline cluster \
-         replace NODE`, then start this broker with an empty directory and --join",
+         replace` with this broker's id, then start this broker with an empty directory and --join",
         directory.display()
     )]
     Gone { directory: PathBuf },
@@ -120,8 +120,9 @@ pub enum IdentityError {
     /// restarts would raise the directory's start count until peers took it for the current one.
     #[error(
         "the data directory {} was rejected by the cluster earlier, so no broker may start on it. The \
-         rejection said: {message}",
-        directory.display()
+         reason: {}",
+        directory.display(),
+        without_refusing_broker(message)
     )]
     OldCopy {
         directory: PathBuf,
@@ -130,8 +131,8 @@ pub enum IdentityError {
     },
     /// A copy overwrote the directory's files in place, or a part of the directory is missing.
     #[error(
-        "the data directory {} {} (the broker's own file `{note}` is {what}), so it may lack acknowledged \
-         data. Put the original directory back",
+        "the data directory {} {}, so it may lack acknowledged data (its bookkeeping file `{note}` is \
+         {what}). Put the original directory back",
         directory.display(),
         if *what == "missing" { "is incomplete" } else { "was overwritten by a copy" },
         note = rollback_marker::NAME
@@ -143,9 +144,9 @@ pub enum IdentityError {
     },
     /// Some of the directory's files were replaced in place by older versions.
     #[error(
-        "the `shard-N` subdirectories of {} are old copies, so acknowledged data may be missing. Restore \
-         the latest version of the whole data directory. If it is lost, see `raftline cluster replace`. \
-         Detail: they hold {found} of {known} state updates",
+        "some files in the data directory {} are old copies, so acknowledged data may be missing. Restore \
+         the latest version of the whole directory. If it is lost, see `raftline cluster replace`. Detail: \
+         its write counter went back from {known} to {found}",
         directory.display()
     )]
     RolledBack {
@@ -158,7 +159,8 @@ pub enum IdentityError {
     },
     /// The directory created a new cluster, although this broker is a member of an existing one.
     #[error(
-        "{reason} To keep the second cluster instead, cut it off from the existing one and delete {}",
+        "{reason} If you do want two clusters, give this broker addresses that the first cluster does not \
+         use, and delete {}",
         file.display()
     )]
     SecondCluster { file: PathBuf, reason: String },
@@ -182,9 +184,18 @@ pub enum IdentityError {
     },
 }
 
+/// Removes the prefix "broker 1 refuses connections from broker 2: " from a saved rejection.
+fn without_refusing_broker(message: &str) -> &str {
+    let parts = message.split_once(": ").filter(|(prefix, _)| prefix.contains("refuses connections from"));
+    parts.map_or(message, |(_, reason)| reason)
+}
+
 fn io_advice(error: &io::Error) -> &'static str {
     match error.kind() {
-        io::ErrorKind::PermissionDenied => "Check the owner and the permissions of that path",
+        io::ErrorKind::PermissionDenied => {
+            "Check that the user who runs the broker owns that path and has \
+            access to it"
+        }
         io::ErrorKind::StorageFull => "Free some disk space",
         _ => "Check the path and the disk",
     }

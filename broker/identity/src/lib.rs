@@ -299,7 +299,7 @@ impl Identity {
             return Ok(());
         }
         Err(format!(
-            "a broker with --cluster `{}` contacted a broker of cluster `{ours}`. On the first broker, \
+            "a broker with --cluster `{0}` contacted a broker of cluster `{ours}`. On the `{0}` broker, \
              correct --cluster, or the addresses in --join or --peer",
             theirs.escape_default()
         ))

@@ -12,7 +12,7 @@ pub(crate) fn create(directory: &Path) -> std::io::Result<()> {
 
 /// Removes all permissions on a data directory from users other than its owner and its group.
 pub fn restrict_permissions(directory: &Path) -> Result<(), IdentityError> {
-    let failed = |error| io_error("protect the records from other users (`chmod o=`) in", directory, error);
+    let failed = |error| io_error("remove other users' access to", directory, error);
     let mode = std::fs::metadata(directory).map_err(failed)?.permissions().mode();
     if mode & 0o007 != 0 {
         std::fs::set_permissions(directory, PermissionsExt::from_mode(mode & !0o007)).map_err(failed)?;

@@ -255,7 +255,7 @@ fn a_lower_record_count_than_saved_is_a_rollback() {
     drop(identity);
     let next = claim(directory.path()).unwrap();
     let text = next.save_shard_generations(vec![2], 811).unwrap_err().to_string();
-    assert!(text.contains("they hold 811 of 812 state updates"), "{text}");
+    assert!(text.contains("write counter went back from 812 to 811"), "{text}");
     next.save_shard_generations(vec![2], 812).unwrap();
 }
 

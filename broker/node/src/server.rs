@@ -241,9 +241,8 @@ async fn stop_engine(engine: Engine) {
             tracing::warn!(%error, "the broker stopped, but its last flush to disk failed, so log recovery \
                  at the next start takes longer")
         }
-        Err(error) => tracing::error!(%error, "the broker's partition threads did not stop cleanly, so log \
-            recovery at the next start may take longer. This is probably a bug in Raftline: please report \
-            it"),
+        Err(error) => tracing::error!(%error, "internal error while stopping, so log recovery at the next \
+            start may take longer. Please report it with `raftline debug bundle`"),
     }
 }
 
@@ -263,15 +262,15 @@ async fn release_directory(identity: &Arc<Identity>, is_right: bool) {
         Ok(Err(error)) => {
             tracing::warn!(
                 %error,
-                "failed to save what this broker knows about the other brokers' progress. No records are \
-                 affected, but after a restart it may not detect a broker that runs on an old backup. \
-                 Check this broker's disk"
+                "failed to update the `identity` file in the data directory. No records are affected. The \
+                 file helps to detect other brokers that were restored from an old backup, so that check \
+                 is weaker after a restart. Check this broker's disk"
             )
         }
         Err(error) => {
             tracing::error!(
                 %error,
-                "internal error while stopping: the broker could not save its notes on the other brokers. \
+                "internal error while stopping: the `identity` file in the data directory was not updated. \
                  No records are affected. Please report it with `raftline debug bundle`"
             )
         }
@@ -492,8 +491,8 @@ async fn persist_cluster_identity(identity: &Arc<Identity>, view: &NodeView) -> 
                 Ok(Ok(())) => tracing::info!(feature_level = level, "the cluster's upgrade is finalized"),
                 Ok(Err(error)) => return error,
                 Err(error) => tracing::error!(%error, "internal error: failed to save the cluster id in \
-                    the data directory. The broker tries again at the next metadata change. Unless it was \
-                    stopping, please report it with `raftline debug bundle`"),
+                    the data directory. The broker tries again at the next metadata change. Unless the \
+                    broker was stopping, please report this error with `raftline debug bundle`"),
             }
         }
         if changes.changed().await.is_err() {

@@ -290,17 +290,17 @@ impl InboundConnection {
         }
         if let Err(why) = outcome {
             let local = &self.service.shared.local;
-            let message = format!(
+            let summary = format!(
                 "broker {} closed its connection with broker {peer}, which sent invalid data. They \
-                 reconnect automatically. If this repeats, check that both run the same version of \
-                 Raftline. Detail: {why}",
+                 reconnect automatically. If this repeats, check that both run the same version of Raftline",
                 local.identity.node()
             );
             let class = match self.class {
                 ConnectionClass::Bulk => "replication",
                 ConnectionClass::Control => "votes and heartbeats",
             };
-            tracing::error!(%peer, class, "{message}");
+            tracing::error!(%peer, class, reason = %why, "{summary}");
+            let message = format!("{summary}. Detail: {why}");
             let refusal = Refusal { reason: RefusalReason::Malformed.into(), message };
             drop(self.verdicts.try_send(PeerVerdict { verdict: Some(Verdict::Refusal(refusal)) }));
         }
@@ -427,6 +427,7 @@ fn check_incarnations(service: &PeerService, remote: Remote, batch: &Batch) -> R
     let (from, to) = pair;
     let met = remote.incarnation;
     Err(format!(
-        "its messages go from data directory {from} to {to}, but it had connected from {met} to {ours}"
+        "the data directory ids in its messages changed during the connection (from {met} and {ours} to \
+         {from} and {to})"
     ))
 }

@@ -47,7 +47,7 @@ pub(crate) enum Malformed {
         "field `{field}` of a message for Raft group {group} is {found}, which exceeds the limit of {max}"
     )]
     OutOfRange { group: GroupId, field: &'static str, found: u64, max: u64 },
-    #[error("failed to decode the member list in a message for Raft group {group}: {error}")]
+    #[error("this broker cannot decode the member list in a message for Raft group {group} ({error})")]
     Membership { group: GroupId, error: PayloadError },
     #[error("failed to decode the log entries in a message for Raft group {group}: {error}")]
     Entries { group: GroupId, error: EntryError },

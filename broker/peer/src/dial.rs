@@ -218,8 +218,8 @@ impl Dialler {
         let queue = self.shared.known.with_peer(self.peer, |peer| Arc::clone(peer.queues.queue(class)));
         let queue = queue.ok_or_else(|| {
             LinkFailure::PeerRejected(
-                "that broker has just left this cluster's list of members. No action \
-                is needed if it was removed"
+                "that broker is no longer a member of this cluster. This is expected just after its \
+                 removal. Otherwise check the members with `raftline cluster nodes`"
                     .to_owned(),
             )
         })?;

@@ -153,8 +153,9 @@ impl Local {
         let ours = self.identity.incarnation();
         if hello.to_incarnation != 0 && hello.to_incarnation != ours.0 {
             let text = format!(
-                "broker {node}'s data directory was emptied or swapped. The directory's id is now {ours}, \
-                 but broker {} expects {}. Restore broker {node}'s original directory",
+                "the fault is on broker {node}, whose data directory was emptied or swapped (its id is now \
+                 {ours}, but broker {} expects {}). Restore the original directory. If it is lost, run \
+                 `raftline cluster replace {node}`",
                 hello.from_node,
                 Incarnation(hello.to_incarnation)
             );
@@ -168,8 +169,8 @@ impl Local {
         let found = Incarnation(hello.from_incarnation);
         if from == self.identity.node() {
             let text = format!(
-                "both brokers are configured as broker {from}. Give each broker a unique --node-id, and \
-                 correct --peer"
+                "that process is also configured as broker {from}. Give each broker a unique --node-id, \
+                 and use those ids in --peer"
             );
             return Err(self.refusal(RefusalReason::UnknownNode, hello, text));
         }
@@ -327,12 +328,12 @@ fn old_copy(node: NodeId, outdated: Rollback) -> String {
         Rollback::Started { known, found } => format!(
             "broker {node} runs on an old copy of its data directory, which may lack acknowledged writes. \
              Restore the original directory. If it is lost, run `raftline cluster replace {node}`. Detail: \
-             the copy knows of {found} of the broker's {known} starts"
+             its count of broker starts is {found}, but had already reached {known}"
         ),
         Rollback::Recorded { known, found } => format!(
             "broker {node} runs on an old copy or disk snapshot of its data directory, which lacks \
              acknowledged writes. Restore the original directory. If it is lost, run `raftline cluster \
-             replace {node}`. Detail: the copy holds {found} of {known} state updates"
+             replace {node}`. Detail: its write counter went back from {known} to {found}"
         ),
     }
 }
@@ -424,7 +425,7 @@ mod tests {
 
         let (reason, text) = refusal(|hello| hello.from_node = 1);
         assert_eq!(reason, RefusalReason::UnknownNode);
-        assert!(text.contains("both brokers are configured as broker 1"), "{text}");
+        assert!(text.contains("that process is also configured as broker 1"), "{text}");
 
         let (reason, _) = refusal(|hello| hello.cluster_id = Bytes::from_static(b"short"));
         assert_eq!(reason, RefusalReason::Malformed);
@@ -505,7 +506,7 @@ mod tests {
             let refusal = one.check_hello(&Hello { from_boot: boot, ..old.clone() }).unwrap_err();
             assert_eq!(refusal.reason(), RefusalReason::OldCopy);
             let text = refusal.message;
-            assert!(text.contains("knows of 1 of the broker's 2 starts"), "{text}");
+            assert!(text.contains("starts is 1, but had already reached 2"), "{text}");
         }
         let twin = Hello { from_boot: 0x44, ..next.hello(NodeId(1)) };
         assert_eq!(one.check_hello(&twin).unwrap_err().reason(), RefusalReason::OldCopy);
@@ -534,12 +535,12 @@ mod tests {
         assert_eq!(refusal.reason(), RefusalReason::OldCopy);
         let text = refusal.message;
         assert!(
-            text.contains("812 state updates")
-                && text.contains("holds 377")
+            text.contains("went back from 812")
+                && text.contains("to 377")
                 && text.contains("Restore the original"),
             "{text}"
         );
-        assert!(one.check_welcome(NodeId(2), &back.welcome(6)).unwrap_err().contains("812 state updates"));
+        assert!(one.check_welcome(NodeId(2), &back.welcome(6)).unwrap_err().contains("went back from 812"));
         back.identity.mark_accepted().unwrap();
         one.check_hello(&back.hello(NodeId(1))).unwrap();
     }

@@ -380,8 +380,9 @@ impl SharedPeers {
         tokio::task::spawn_blocking(move || {
             if let Err(error) = shared.local.identity.mark_refused(&message) {
                 tracing::error!(%error, "the cluster rejected this broker's data directory (--data-dir), \
-                    and the broker failed to mark it as unusable. Do not start a broker on it again. The \
-                    next error gives the reason and the remedy");
+                    and the broker failed to save that fact. Do not start a broker on this directory \
+                    again, because acknowledged records could be lost. The reason for the rejection: \
+                    {message}");
             }
             shared.refused.send_replace(Some(Rejection { message, is_old_copy: true }));
         });
@@ -397,9 +398,9 @@ impl SharedPeers {
             Ok(Err(error)) => {
                 tracing::warn!(
                     %error,
-                    "failed to save what this broker knows about the other brokers' progress. No records \
-                     are affected, but after a restart it may not detect a broker that runs on an old \
-                     backup. Check this broker's disk"
+                    "failed to update the `identity` file in the data directory. No records are affected. \
+                     The file helps to detect other brokers that were restored from an old backup, so that \
+                     check is weaker after a restart. Check this broker's disk"
                 )
             }
         }

@@ -271,8 +271,8 @@ impl Group {
         let expected = replayed.last.unwrap_or(found.start.previous);
         if expected != found.last {
             return Err(ReplayError::Wrong(
-                "internal error while loading the log (its last entry is inconsistent). Restart the \
-                 broker. If this repeats, report it with `raftline debug bundle`",
+                "internal error while loading the log (the last entry read was not the log's last entry). \
+                 Restart the broker. If this repeats, report it with `raftline debug bundle`",
             ));
         }
         if replayed.last.is_none() {
@@ -281,8 +281,8 @@ impl Group {
             != (found.start.previous.index, found.start.offset)
         {
             return Err(ReplayError::Wrong(
-                "internal error while loading the log (its first entry is inconsistent). Restart the \
-                 broker. If this repeats, report it with `raftline debug bundle`",
+                "internal error while loading the log (the first entry read was not the log's first \
+                 entry). Restart the broker. If this repeats, report it with `raftline debug bundle`",
             ));
         }
         self.tail.trimmed(found.start);

@@ -312,7 +312,10 @@ impl Replica {
             Ok(memberships) => memberships,
             Err(ReplayError::Closed) => return,
             Err(ReplayError::Twice) => {
-                let alarm = ShardAlarm::Unexpected("a running replica's log was loaded a second time");
+                let alarm = ShardAlarm::Unexpected(
+                    "a running replica was told to start a second time, and \
+                    ignored that",
+                );
                 Context::new(&mut self.group, turn).alarm(alarm);
                 return;
             }

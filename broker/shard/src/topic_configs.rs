@@ -257,12 +257,12 @@ pub fn check_config_combination(
         if usize::try_from(wanted).is_ok_and(|wanted| wanted > awaited) {
             let why = match durability {
                 Durability::Quorum | Durability::Memory => format!(
-                    "acks=all waits for a majority, which is {awaited} of the topic's {replicas} replicas: a \
-                     higher value cannot be guaranteed"
+                    "acks=all waits for a majority, which is {awaited} of the topic's {replicas} replicas. \
+                     Use {awaited} or less"
                 ),
                 Durability::Leader | Durability::None => format!(
-                    "with {}={}, acks=all waits for the leader only. To require more replicas, first set \
-                     that config to quorum",
+                    "with {0}={1}, acks=all waits for the leader only. To require more replicas, first set \
+                     {0}=quorum",
                     RAFTLINE_DURABILITY.name,
                     durability_name(durability)
                 ),

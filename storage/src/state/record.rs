@@ -107,7 +107,10 @@ pub enum SlotError {
         found: u64,
     },
     /// A record from another file, after a lost or misdirected write.
-    #[error("it belongs to another copy of this file (number {found} instead of {expected})")]
+    #[error(
+        "a lost or misplaced disk write left data from another revision of this file there (revision \
+        {found} instead of {expected})"
+    )]
     Generation {
         /// How often the file of Raft terms and votes has been opened (its generation), according to its header.
         expected: u32,

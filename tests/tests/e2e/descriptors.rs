@@ -26,12 +26,12 @@ async fn a_topic_over_the_descriptor_limit_is_rejected_and_smaller_ones_work() {
 
     let topic = |name: &str, partitions| NewTopic::new(name).partitions(partitions).replication(3);
     let refusal = client.admin().create_topic(&topic("many", 400)).await.expect_err("too many").to_string();
-    assert!(refusal.contains("can hold 128 replicas") && refusal.contains("needs 400"), "{refusal}");
+    assert!(refusal.contains("its limit is 128") && refusal.contains("needs 400"), "{refusal}");
 
     client.admin().create_topic(&topic("some", 100)).await.expect("that fits");
     cluster.wait_until_ready(&client, &["some"]).await;
     let more = client.admin().create_topic(&topic("more", 13)).await.expect_err("one too many").to_string();
-    assert!(more.contains("has room for 12 more, but this request needs 13"), "{more}");
+    assert!(more.contains("needs 13 replicas") && more.contains("has room for only 12 more"), "{more}");
     client.admin().create_topic(&topic("rest", 12)).await.expect("that fits");
     let producer = client.producer(ProducerConfig::default().delivery_timeout(TEST_TIMEOUT));
     let mut idle = Vec::new();

@@ -121,7 +121,7 @@ async fn an_old_backup_copied_over_the_directory_is_rejected() {
     std::fs::rename(&right_note, &note).expect("it is there");
     // A rejected start must not change anything that would let the next one succeed.
     for _ in 0..2 {
-        let words = ["the `shard-N` subdirectories of", "are old copies", "state updates"];
+        let words = ["some files in the data directory", "are old copies", "write counter went back"];
         assert_start_fails(&mut cluster, node, &words).await;
     }
 }
@@ -229,7 +229,7 @@ async fn a_disk_rolled_back_to_a_snapshot_is_rejected_and_no_record_is_lost() {
     assert_start_fails(
         &mut cluster,
         node,
-        &["state updates", "an old copy or disk snapshot", "Restore the original"],
+        &["write counter went back", "an old copy or disk snapshot", "Restore the original"],
     )
     .await;
     assert_start_fails(

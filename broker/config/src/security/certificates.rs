@@ -155,8 +155,8 @@ impl LoadedFiles {
         let own = Arc::new(files::read_key_pair(&files.server.0, &files.server.1)?);
         if trust::is_version_1(&own.cert[0]) {
             tracing::warn!(
-                "{} is an X.509 version 1 certificate. The `raftline` CLI rejects it unless --ca-cert \
-                 names this very certificate. Using your own file names, HOST and ADDRESS, {}",
+                "{} is an X.509 version 1 certificate. The `raftline` CLI cannot verify such a certificate \
+                 against a CA. Fill in HOST, ADDRESS and your file names below, and {}",
                 files.server.0.display(),
                 trust::REISSUE_SERVER
             );
@@ -197,8 +197,8 @@ fn unidentified_reason(name: Option<&PeerName>, cluster: &str, node: NodeId) -> 
         ),
         None => format!(
             "it lacks the subject alternative name URI:{uri}. If your certificates identify brokers by DNS \
-             name, set --peer-tls-name. Otherwise, with this broker's host name as HOST, reissue it with: \
-             openssl x509 -req -in node.csr -CA ca.pem -CAkey ca.key -days 365 -extfile <(echo \
+             name, set --peer-tls-name. Otherwise fill in HOST and your file names below, and reissue it \
+             with: openssl x509 -req -in node.csr -CA ca.pem -CAkey ca.key -days 365 -extfile <(echo \
              subjectAltName=DNS:HOST,URI:{uri}) -out node.pem",
             uri = node_uri(cluster, node)
         ),

@@ -112,7 +112,7 @@ async fn connect(
         return Ok(tls::connect(&address, (!is_plain).then_some(tls)).await?);
     };
     let tunnel = timeout(JWKS_FETCH_TIMEOUT / 2, proxy.connect(&address, Arc::clone(&tls))).await;
-    match tunnel.context("timed out").flatten() {
+    match tunnel.ok().context("timed out").flatten() {
         Ok(stream) => Ok(stream),
         // The variable is often set for a whole machine, while the issuer is on the internal network.
         Err(error) => tls::connect(&address, Some(tls)).await.with_context(|| {
@@ -156,7 +156,7 @@ fn redirect(from: &Uri, location: &str) -> anyhow::Result<Uri> {
         _ if location.starts_with('?') => format!("{scheme}://{server}{}{location}", from.path()),
         _ => format!("{scheme}://{server}{directory}/{location}"),
     };
-    let target: Uri = target.parse().with_context(|| format!("{server} redirects to an invalid URL"))?;
+    let target: Uri = target.parse().ok().with_context(|| format!("{server} redirects to an invalid URL"))?;
     let stays_local = scheme == "http" && target.scheme_str() == Some("http") && is_loopback(&target);
     ensure!(
         target.scheme_str() == Some("https") || stays_local,

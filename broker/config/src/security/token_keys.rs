@@ -63,7 +63,15 @@ impl TokenKeys {
                     trouble
                 }
                 Err(error) => {
-                    Some(format!("the token issuer's public keys (--oauth-jwks) cannot be read: {error:#}"))
+                    let effect = match self.current() {
+                        Some(_) => "The previous keys stay in use",
+                        None => "All OAuth logins fail",
+                    };
+                    Some(format!(
+                        "the token issuer's public keys (--oauth-jwks) cannot be read: {error:#}. {effect} \
+                         until a retry succeeds. Check that this broker can read the --oauth-jwks file or \
+                         URL"
+                    ))
                 }
             };
             let every =
@@ -81,9 +89,9 @@ impl TokenKeys {
     async fn find(&self) -> anyhow::Result<KeySet> {
         let config = self.config.clone();
         if is_url(&config) {
-            return timeout(JWKS_FETCH_TIMEOUT, Box::pin(fetch(config)))
-                .await
-                .context("the download timed out")?;
+            return timeout(JWKS_FETCH_TIMEOUT, Box::pin(fetch(config))).await.ok().with_context(|| {
+                format!("the download timed out after {} s", JWKS_FETCH_TIMEOUT.as_secs())
+            })?;
         }
         Ok(spawn_blocking(move || read(config.jwks.as_ref())).await??)
     }

@@ -111,8 +111,9 @@ impl ClockFile {
         let (file, text) = (self.file.clone(), now.encode(&self.boot_id));
         let written = tokio::task::spawn_blocking(move || replace(&file, &text)).await;
         if let Ok(Err(error)) = written {
-            tracing::debug!(file = %self.file.display(), %error, "failed to save the result of the check \
-                for clock jumps, so a restart may forget a recent jump. Check the disk if this repeats");
+            tracing::debug!(file = %self.file.display(), %error, "failed to save the clock's state. After \
+                a restart, the broker may not notice that its clock jumped, and retention could delete \
+                records too early. Check the disk if this repeats");
         }
         self
     }

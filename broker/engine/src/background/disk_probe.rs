@@ -47,7 +47,9 @@ impl DiskProbe {
                     busy.begin_probe(now);
                     // An error also shows that the disk responds.
                     if let Err(error) = probe(&path, &mut file) {
-                        tracing::debug!(%error, "the periodic disk health check failed");
+                        tracing::debug!(file = %path.display(), %error,
+                            "a periodic test write to the data directory failed. No records are affected. \
+                             Check the disk if this repeats");
                     }
                     busy.end_probe(clock.monotonic());
                 }

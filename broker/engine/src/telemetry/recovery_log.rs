@@ -9,7 +9,7 @@ use raftline_shard::image::MetadataImage;
 pub(crate) fn log_recoveries(before: &MetadataImage, image: &MetadataImage) {
     if image.recoveries > before.recoveries {
         tracing::warn!(
-            recovery_number = image.recoveries,
+            epoch = image.recoveries,
             "unsafe recovery: the metadata was recovered without a majority of its replicas, so recent \
              metadata changes may be lost. Check that recent changes to topics, configs, users and ACLs \
              are still there"
@@ -24,7 +24,7 @@ pub(crate) fn log_recoveries(before: &MetadataImage, image: &MetadataImage) {
                 let partition = format!("{}/{index}", topic.name);
                 tracing::warn!(
                     partition,
-                    recovery_number = epoch,
+                    epoch,
                     "unsafe recovery: the partition was recovered without a majority of its replicas, so \
                      acknowledged records may be lost. Check whether its latest records need to be \
                      produced again"

@@ -68,8 +68,9 @@ impl HeartbeatSender {
     /// Sends an event without blocking. If the channel is full, the event is dropped like a lost message, and the next
     /// heartbeat repeats its information.
     pub fn send(&self, news: HeartbeatEvent) {
-        if let Err(TrySendError::Full(_)) = self.0.try_send(news) {
+        if let Err(TrySendError::Full(news)) = self.0.try_send(news) {
             tracing::warn!(
+                ?news,
                 "this broker is too busy to process all heartbeats, so it may be slow to notice that \
                  another broker went down or came back. If this repeats, check its CPU load"
             );

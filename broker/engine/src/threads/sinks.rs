@@ -215,9 +215,10 @@ impl TurnReplies {
                 Some(sink) => sink.send(reply),
                 // The shard was stuck, and the request has already received an error.
                 None => tracing::debug!(
-                    request_number = request.0,
-                    "dropped a late reply, because the client had already received an error while the \
-                     broker was stalled. No action is needed"
+                    request = request.0,
+                    ?reply,
+                    "a client's request finished late, after the broker had stalled and answered it with \
+                     an error. The late result was discarded. No action is needed"
                 ),
             }
         }

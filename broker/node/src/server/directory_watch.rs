@@ -21,8 +21,9 @@ pub(super) async fn keep_updated(identity: Arc<Identity>) {
         match written {
             Ok(Ok(())) => noted = Some(recorded),
             Ok(Err(error)) => {
-                tracing::debug!(%error, "failed to update a marker file in the data directory: retrying. \
-                    The broker uses that file at startup to detect a restore from an old backup")
+                tracing::debug!(%error, "failed to update the file `recorded` in the data directory: \
+                    retrying. The broker uses that file at startup to detect a restore from an old backup. \
+                    Check the disk if this repeats")
             }
             Err(_) => return,
         }

@@ -5,6 +5,7 @@ use raftline_executor::shard_dirs::ShardDirsError;
 use raftline_identity::IdentityError;
 use raftline_proto::ids::NodeId;
 use raftline_security::files::FileError;
+use raftline_storage::CORRUPTION_ADVICE;
 
 /// The reason why a broker did not start, or had to stop.
 #[derive(Debug, thiserror::Error)]
@@ -50,15 +51,12 @@ pub enum ServeError {
     )]
     Signals(std::io::Error),
     /// This node's metadata replica cannot be read.
-    #[error(
-        "this broker's copy of the cluster's metadata cannot be used, and cannot be repaired from \
-        another broker. {reason}"
-    )]
+    #[error("this broker's copy of the cluster's metadata cannot be used: {}", without_repair(reason))]
     Metadata { reason: String },
     /// The data directory is a copy of another one. Starting with `--adopt-copy-token` and this token accepts it.
     #[error(
-        "{reason}. If you made the copy while the broker was stopped, and it has not run since, the \
-        copy is safe to use: start with --adopt-copy-token {token}"
+        "{reason}. The copy is safe to use only if the broker has been stopped since before the copy was \
+         made. In that case, start with --adopt-copy-token {token}"
     )]
     Copy { reason: String, token: String },
     /// Other brokers still run Raftline's first release, which does not support a rolling upgrade to this version.
@@ -71,9 +69,9 @@ pub enum ServeError {
     /// The data directory is from the first release, and a peer's address is not configured, so the broker cannot check
     /// whether that peer still runs the first release.
     #[error(
-        "Not started, and the data directory is unchanged: --peer has no address for broker {node}. An \
-         upgrade from Raftline 0.1.0 needs every broker's address, to check that none still runs 0.1.0. \
-         Stop all brokers, then start them with this version and their previous --peer options"
+        "Not started, and the data directory is unchanged: --peer has no address for broker {node}. Add \
+         it. To upgrade from Raftline 0.1.0, this broker must contact every other broker and check that \
+         none still runs 0.1.0"
     )]
     UnnamedOldPeer { node: NodeId },
     /// The cluster rejected this node.
@@ -101,6 +99,15 @@ pub enum ServeError {
     Transport(#[from] tonic::transport::Error),
 }
 
+/// Replaces the promise of an automatic repair. Corrupt metadata stops a broker only if it has no peer to repair from.
+fn without_repair(reason: &str) -> String {
+    reason.replace(
+        CORRUPTION_ADVICE,
+        "There is no other broker to repair it from. Check the disk for faults, and restore the data \
+         directory from a backup (docs/recovery.md)",
+    )
+}
+
 /// Returns the next step after the address that `option` sets could not be bound.
 fn listen_advice(error: &std::io::Error, option: &str) -> String {
     match error.kind() {
@@ -110,6 +117,9 @@ fn listen_advice(error: &std::io::Error, option: &str) -> String {
         std::io::ErrorKind::AddrNotAvailable => {
             format!("Choose a {option} address that belongs to this machine")
         }
-        _ => format!("Choose another {option} address"),
+        std::io::ErrorKind::PermissionDenied => {
+            format!("Ports below 1024 need special privileges, so choose a higher port in {option}")
+        }
+        _ => format!("Check the {option} address, and the machine's free memory and open files"),
     }
 }

@@ -254,9 +254,8 @@ async fn fetch_members(config: &Config, identity: &Identity, peers: &Peers) -> R
                 tracing::warn!(
                     address,
                     why,
-                    "cannot join through the broker at {address} yet: retrying. \
-                    If this persists, check that the broker is running, and that --join names its gRPC \
-                    address"
+                    "cannot join through the broker at {address} yet: retrying. If that broker stays \
+                     unreachable, check that it is running, and that --join names its gRPC address"
                 );
             }
         }

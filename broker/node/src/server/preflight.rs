@@ -44,8 +44,8 @@ pub(super) fn copy_policy(config: &Config) -> CopyPolicy {
         Some(token) if *token == identity::copy_token(&config.data_dir) => CopyPolicy::Adopted,
         Some(_) => {
             tracing::info!(
-                "--adopt-copy-token has no effect, because the token does not match this data directory or was \
-                 already used"
+                "--adopt-copy-token has no effect, because the token was already used or is for another \
+                 directory. Remove the option. If the broker needs a new token, it prints one and exits"
             );
             CopyPolicy::Refused
         }

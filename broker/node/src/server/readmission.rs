@@ -63,10 +63,9 @@ pub(super) async fn replace_states(
                 readmitted
             } else {
                 tracing::error!(
-                    "this broker was not readmitted to the cluster after it lost a Raft state file. It \
-                     needs answers from a majority of the brokers to rebuild the file, and too few \
-                     answered. Start the brokers that are down. If they are permanently lost, see \
-                     `raftline cluster restore`"
+                    "this broker lost a Raft state file and cannot start, because too few other brokers \
+                     answered to rebuild it. Start the brokers that are down, then start this one again. \
+                     If they are permanently lost, see `raftline cluster restore`"
                 );
                 break;
             };
@@ -170,16 +169,16 @@ fn log_progress(shard: u32, unknown: Option<&Unknown>) {
         Some(Unknown::Terms(groups)) => tracing::warn!(
             shard,
             replicas = groups.len(),
-            "this broker rebuilt a lost Raft state file and was readmitted to the cluster. Some of its \
-             replicas stay offline until more of the other brokers respond. `raftline cluster health` \
-             lists those replicas"
+            "this broker rebuilt a lost Raft state file in shard-{shard}/ and was readmitted to the \
+             cluster. Some replicas stay offline until their partitions' other brokers answer, so start \
+             any broker that is down. `raftline cluster health` lists those replicas"
         ),
         Some(Unknown::Groups) => {}
         None => tracing::info!(
-            directory = %format_args!("shard-{shard}"),
-            "this broker rebuilt a lost Raft state file with the other brokers' help, and was readmitted \
-             to the cluster. Each replica votes in elections again once it has caught up. No action is \
-             needed"
+            shard,
+            "this broker rebuilt a lost Raft state file in shard-{shard}/ with the other brokers' help, \
+             and was readmitted to the cluster. Each replica votes in elections again once it has caught \
+             up. No action is needed"
         ),
     }
 }

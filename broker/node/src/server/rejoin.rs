@@ -21,11 +21,12 @@ pub(super) fn claim_or_replace(config: &mut Config) -> Result<Identity, ServeErr
         return Ok(claimed?);
     }
     rename(&config.data_dir).map_err(|error| {
-        io(
-            "cannot rejoin after removal: failed to rename the old data directory (--data-dir must not be a \
-             mount point, and its parent directory must be writable)",
-            error,
-        )
+        let cause = format!(
+            "failed to rename the old data directory {}: {error}. Make its parent directory writable. If it \
+             is a mount point, move its contents away yourself and start with --join",
+            config.data_dir.display()
+        );
+        io("cannot rejoin after removal", std::io::Error::new(error.kind(), cause))
     })?;
     config.join = join;
     Ok(claim(config)?)
@@ -44,8 +45,8 @@ pub(super) async fn wait_if_removed(
         return ended;
     }
     tracing::warn!(
-        "this broker was removed from the cluster, and waits to be stopped. At its next start, it joins the \
-         cluster again with an empty data directory"
+        "this broker was removed from the cluster, and waits to be stopped: you can stop it now. If you \
+         start it again, it renames its data directory and rejoins the cluster as an empty broker"
     );
     asked.graceful.cancelled().await;
     Ok(())
@@ -55,8 +56,9 @@ pub(super) async fn wait_if_removed(
 /// removal before the transport has recorded it.
 pub(super) fn record_removal(ended: &Result<(), ServeError>, config: &Config, identity: &Identity) {
     if let Some(Err(error)) = removal_message(ended, config).map(|message| identity.mark_refused(message)) {
-        tracing::warn!(%error, "failed to record this broker's removal in its data directory. Its next \
-            start will therefore fail, and only the start after that rejoins the cluster. Check the disk");
+        tracing::warn!(%error, "failed to record this broker's removal in its data directory. Check the \
+            disk. To rejoin the cluster, start the broker twice: the first start only records the removal \
+            and exits");
     }
 }
 

@@ -153,7 +153,7 @@ async fn unsupported_configs_are_rejected_with_the_reason() {
             "min.insync.replicas",
             "2",
             "Invalid value 2 for configuration min.insync.replicas: acks=all waits for a majority, \
-             which is 1 of the topic's 1 replicas: a higher value cannot be guaranteed",
+             which is 1 of the topic's 1 replicas. Use 1 or less",
         ),
         (
             "remote.log.copy.disable",

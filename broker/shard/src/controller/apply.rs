@@ -111,7 +111,7 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), &
                 image
                     .topics
                     .get(*id)
-                    .ok_or("the change pins the preferred leaders of a topic that does not exist")?,
+                    .ok_or("the change sets the preferred leaders of a topic that does not exist")?,
             );
             match is_pinned {
                 true => topic.pinned.extend(partitions),

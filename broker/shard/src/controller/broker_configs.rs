@@ -2,7 +2,7 @@
 //! file.
 
 use super::feature_levels::upgrade_hint;
-use super::situation::{Plan, at_most};
+use super::situation::{Plan, check_value_length};
 use crate::image::MetadataImage;
 use crate::limits::{MOVES_LEVEL, RECOVERY_LEVEL};
 use crate::topic_configs::{ConfigDefault, ConfigKey, ConfigKind, ValidValues, invalid};
@@ -21,7 +21,10 @@ pub const CORDONED_LOG_DIRS: ConfigKey = ConfigKey {
     name: "cordoned.log.dirs",
     kind: ConfigKind::List,
     default: ConfigDefault::Value(""),
-    values: ValidValues::Free("*, the broker's data directory, or empty"),
+    values: ValidValues::Free(
+        "empty (not cordoned), or either * or the path of the broker's data \
+        directory (cordoned)",
+    ),
     documentation: "Set this to * or to the broker's data directory to cordon the broker. A cordoned broker \
         keeps its replicas but is assigned no new ones.",
 };
@@ -102,7 +105,7 @@ pub(super) fn alter(image: &MetadataImage, node: NodeId, changes: &BTreeMap<Stri
             configs.remove(name);
             continue;
         };
-        at_most("length of a config value in bytes", value.len(), TEXT_BYTES_MAX, "Use a shorter value")?;
+        check_value_length(name, value, TEXT_BYTES_MAX)?;
         let is_dynamic = BROKER_CONFIG_KEYS.iter().any(|key| key.name == name);
         let fault = if is_dynamic { ConfigFault::Value } else { ConfigFault::NotSettable };
         check(name, value, image.feature_level).map_err(|why| invalid(name, value, fault(why)))?;

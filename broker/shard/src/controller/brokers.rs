@@ -107,9 +107,8 @@ pub(super) fn remove(
         Some(broker) if broker.incarnation == incarnation => {}
         Some(broker) => {
             return refuse(format!(
-                "the broker now has a different data directory (id {}) than the one that this request is \
-                 about (id {incarnation}). It may have been replaced already: check `raftline cluster \
-                 nodes`",
+                "its data directory changed while this command ran, so it may have been replaced already. \
+                 Check `raftline cluster nodes`. Detail: the directory's id is {} instead of {incarnation}",
                 broker.incarnation
             ));
         }
@@ -141,8 +140,9 @@ pub(super) fn remove(
     if is_lost {
         if is_voter && voting.len() == 2 {
             return refuse(format!(
-                "only two brokers vote on metadata changes, so no change can be made without broker \
-                 {node}. Start it with its data directory. If that is lost, see `raftline cluster recover`"
+                "the cluster's metadata has only two replicas, so every change needs broker {node}. Start \
+                 that broker with its data directory. If the directory is lost, see `raftline cluster \
+                 recover`"
             ));
         }
         if let Some(why) = rebuilds::why_needed(image, node, removal) {

@@ -106,19 +106,17 @@ impl Controller {
         // Reject records that cannot be encoded before proposing them: an unreadable entry would stop every replica.
         encode_metadata(&records).map_err(|error| {
             let (what, asked, max) = match error {
-                PayloadError::TooLong { found, max, .. } => {
-                    ("length in bytes of a name or value", found as u64, max as u64)
+                PayloadError::TooLong { what, found, max } => {
+                    (alloc::format!("length of the {what} in bytes"), found, max)
                 }
-                PayloadError::Limit { found, max, .. } => {
-                    ("number of items in one list of the request", found, max)
-                }
+                PayloadError::Limit { what, found, max } => (alloc::format!("number of {what}"), found, max),
                 _ => (
-                    "number of metadata changes in the request",
+                    "number of metadata changes in the request".into(),
                     records.len() as u64,
                     METADATA_RECORDS_MAX as u64,
                 ),
             };
-            ControllerError::LimitExceeded { what, asked, max, advice: "Make the request smaller" }
+            ControllerError::LimitExceeded { what, asked, max, advice: "Reduce it and try again" }
         })?;
         Ok((records, reply))
     }

@@ -1,7 +1,7 @@
 //! The configs of share groups. They are stored in the metadata, so they can be set before the group exists.
 
 use super::feature_levels::upgrade_hint;
-use super::situation::{Plan, at_most};
+use super::situation::{Plan, at_most, check_value_length};
 use super::topic_names::check_topic_name;
 use crate::image::{MetadataImage, TopicImage};
 use crate::limits::{CONFIGURED_GROUPS_MAX, SHARE_GROUP_ID_BYTES_MAX, SHARES_LEVEL, UNFINISHED_RECORDS_MAX};
@@ -123,7 +123,7 @@ pub(super) fn alter(image: &MetadataImage, group: &str, changes: &BTreeMap<Strin
             configs.remove(name);
             continue;
         };
-        at_most("length of a config value in bytes", value.len(), VALUE_BYTES_MAX, "Use a shorter value")?;
+        check_value_length(name, value, VALUE_BYTES_MAX)?;
         let Some(key) = GROUP_CONFIG_KEYS.iter().find(|key| key.name == name) else {
             let names = GROUP_CONFIG_KEYS.map(|key| key.name).join(", ");
             return Err(invalid(name, value, ConfigFault::UnknownForGroup { names }));
@@ -272,13 +272,15 @@ const BACKOFF_MAX: ConfigKey = key(
     "raftline.retry.backoff.max.ms",
     int(0, 365 * DAY_MS),
     "0",
-    "If this exceeds raftline.retry.backoff.ms, the delay doubles after each failed delivery, up to this value.",
+    "The longest delay before a record is delivered again. The delay starts at raftline.retry.backoff.ms \
+     and doubles after each failed delivery, up to this value. A lower value keeps the delay constant.",
 );
 const BACKOFF: ConfigKey = key(
     "raftline.retry.backoff.ms",
     int(0, 365 * DAY_MS),
     "0",
-    "The delay before a record is delivered again, after it was released or its lock expired.",
+    "The delay before a record is delivered again, after a consumer gave it back or did not acknowledge it \
+     in time.",
 );
 const OFFSET_RESET: ConfigKey = key(
     "share.auto.offset.reset",
@@ -318,8 +320,13 @@ const LOCK_DURATION: ConfigKey = key(
     "30000",
     "How long a consumer may hold a record without acknowledging it or renewing its lock.",
 );
-const RENEWAL: ConfigKey =
-    key("share.renew.acknowledge.enable", SWITCH, "true", "Whether consumers may renew their locks.");
+const RENEWAL: ConfigKey = key(
+    "share.renew.acknowledge.enable",
+    SWITCH,
+    "true",
+    "Whether a consumer may ask for more time to \
+        process a record, by renewing its lock on that record.",
+);
 const SESSION_TIMEOUT: ConfigKey = key(
     "share.session.timeout.ms",
     int(1000, 3_600_000),

@@ -37,8 +37,8 @@ pub(super) fn place(
     }
     if let Some(UnsafeRecovery { survivor: Some(node), .. }) = partition.recovery() {
         let why = format!(
-            "{name}/{index} cannot be moved yet, because `raftline partition recover` is still restarting \
-             it on broker {node}. Try again once that broker leads the partition"
+            "{name}/{index} cannot be moved yet, because `raftline partition recover` is still recovering \
+             it from the copy on broker {node}. Try again once that broker leads the partition"
         );
         return Err(ControllerError::InvalidAssignment { why });
     }
@@ -48,8 +48,8 @@ pub(super) fn place(
             Some(changes) if !changes.returning.is_empty() => {
                 let why = format!(
                     "the reassignment of {name}/{index} cannot be cancelled, because it restores a lost \
-                     replica. It finishes by itself once that replica's broker is up. To use other \
-                     brokers, run `raftline partition move --replicas`"
+                     replica. It finishes by itself once all brokers of the partition are running. To use \
+                     other brokers, run `raftline partition move --replicas`"
                 );
                 return Err(ControllerError::InvalidAssignment { why });
             }

@@ -199,8 +199,8 @@ pub(super) fn why_needed(image: &MetadataImage, node: NodeId, removal: Removal) 
     if !coming.is_empty() {
         return Some(format!(
             "the partitions {coming} are being moved to the broker, and could lose their majority without \
-             it. Cancel those moves first with `raftline cluster cancel {node}`. A move that rebuilds a \
-             lost replica cannot be cancelled, so wait for it"
+             it. Run `raftline cluster cancel {node}` to cancel the moves to and from that broker. If it \
+             refuses to cancel a move, wait for that move to finish"
         ));
     }
     let stuck = partition_names(image, |partition| {

@@ -43,8 +43,8 @@ pub(super) fn recover_partition(
             false => "does not answer".into(),
         };
         return Err(refused(format!(
-            "broker {survivor}, whose copy was to be kept, {why}. Choose another \
-            broker with --to"
+            "broker {survivor} was chosen as the source of the recovery, but {why}. Choose another source \
+             with --to NODE"
         )));
     }
     let (epoch, last) = before.recovery.map_or((0, Term::ZERO), |last| (last.epoch, last.term));
@@ -107,8 +107,9 @@ pub(super) fn check_lost(
             |image: &MetadataImage| image.brokers.get(node).is_some_and(|it| it.incarnation == *disk);
         if !has_it(situation.image) && !has_it(whole) {
             return Err(refused(format!(
-                "broker {node} was replaced or removed while this command ran. Run the command again to \
-                 check the current brokers. Detail: its data directory {disk} is no longer registered"
+                "broker {node} was replaced or removed while this command ran. Check `raftline cluster \
+                 health`, and run the command again if a recovery is still needed. Detail: its data \
+                 directory had the id {disk}"
             )));
         }
     }

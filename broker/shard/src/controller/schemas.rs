@@ -3,7 +3,7 @@
 //! stay consistent.
 
 use super::feature_levels;
-use super::situation::{Plan, at_most};
+use super::situation::{Plan, at_most, check_value_length};
 use crate::image::MetadataImage;
 use crate::image::schemas::{
     Schemas, SubjectImage, VERSION_BYTES, context_of, qualified, schema_bytes, subject_bytes,
@@ -155,12 +155,9 @@ fn check_settings(
     subject: &str,
     configs: &BTreeMap<String, String>,
 ) -> Result<(), ControllerError> {
-    at_most(
-        "length in bytes of the longest value in the subject's config",
-        configs.values().map(String::len).max().unwrap_or(0),
-        TEXT_BYTES_MAX,
-        "Use a shorter value",
-    )?;
+    if let Some((name, value)) = configs.iter().max_by_key(|(_, value)| value.len()) {
+        check_value_length(name, value, TEXT_BYTES_MAX)?;
+    }
     if subject.is_empty() || configs.is_empty() {
         return Ok(());
     }
@@ -191,7 +188,7 @@ fn check_subject_count(schemas: &Schemas) -> Result<(), ControllerError> {
 fn check_memory(schemas: &Schemas, added_bytes: u64) -> Result<(), ControllerError> {
     let asked = schemas.bytes() + added_bytes;
     if added_bytes > 0 && asked > SCHEMAS_BYTES_MAX {
-        let what = "total size of the schema registry in bytes";
+        let what = "total size of the schema registry in bytes".into();
         let advice = "Permanently delete unused subjects or versions first";
         return Err(ControllerError::LimitExceeded { what, asked, max: SCHEMAS_BYTES_MAX, advice });
     }

@@ -3,7 +3,7 @@
 
 use crate::config::TopicDefaults;
 use crate::image::{MetadataImage, TopicImage};
-use crate::types::{Condition, ControllerError, ControllerReply};
+use crate::types::{Condition, ControllerError, ControllerReply, DisplayName};
 use alloc::borrow::ToOwned;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
@@ -47,13 +47,20 @@ pub(super) fn find_topic<'a>(
 
 /// Checks a length or a count against its limit. `advice` is the user's next step.
 pub(super) fn at_most(
-    what: &'static str,
+    what: &str,
     asked: usize,
     max: usize,
     advice: &'static str,
 ) -> Result<(), ControllerError> {
     if asked > max {
+        let what = what.into();
         return Err(ControllerError::LimitExceeded { what, asked: asked as u64, max: max as u64, advice });
     }
     Ok(())
+}
+
+/// Checks the length of a config's value against `max` bytes.
+pub(super) fn check_value_length(name: &str, value: &str, max: usize) -> Result<(), ControllerError> {
+    let what = alloc::format!("length of the value of {} in bytes", DisplayName(name));
+    at_most(&what, value.len(), max, "Use a shorter value")
 }

@@ -360,9 +360,7 @@ pub fn restored(before: &MetadataImage, parts: &[SnapshotPart]) -> Result<Metada
                 // This record directly follows its topic's record.
                 let topic = topics.last_mut().filter(|topic| topic.id == *id);
                 place_partition(
-                    Arc::make_mut(
-                        topic.ok_or("a metadata snapshot reassigns a partition of an unknown topic")?,
-                    ),
+                    Arc::make_mut(topic.ok_or("a metadata snapshot lists replicas for an unknown topic")?),
                     *index,
                     partition,
                 )?;
@@ -370,7 +368,7 @@ pub fn restored(before: &MetadataImage, parts: &[SnapshotPart]) -> Result<Metada
             MetadataRecord::LeadersPinned { id, partitions, is_pinned } => {
                 let topic = topics.last_mut().filter(|topic| topic.id == *id && *is_pinned);
                 Arc::make_mut(
-                    topic.ok_or("a metadata snapshot pins the preferred leaders of an unknown topic")?,
+                    topic.ok_or("a metadata snapshot lists preferred leaders for an unknown topic")?,
                 )
                 .pinned
                 .extend(partitions);
@@ -391,7 +389,7 @@ pub fn restored(before: &MetadataImage, parts: &[SnapshotPart]) -> Result<Metada
             | MetadataRecord::TopicConfigured { .. }
             | MetadataRecord::PartitionsAdded { .. }
             | MetadataRecord::FeatureLevel { .. } => {
-                return Err("a metadata snapshot contains a record that is not valid in a snapshot");
+                return Err("a metadata snapshot contains an unexpected kind of record");
             }
         }
     }

@@ -21,8 +21,8 @@ pub(super) fn plan(
     let refuse = |why| Err(ControllerError::InvalidSplit { why });
     if TableKind::of(&topic.configs) != Some(TableKind::ShardedRedis) {
         return refuse(format!(
-            "{name} is not a sharded table, so it cannot be split. To create a table that can, use \
-             `raftline table create --sharded`"
+            "{name} is not a sharded table, which is a Redis table that can have several partitions. To \
+             create one, use `raftline table create --sharded`"
         ));
     }
     let owner = map.owner(slot).clone();
@@ -43,7 +43,8 @@ pub(super) fn plan(
         (SplitPhase::Begin, Some(running)) => {
             let region = owner.partition;
             return refuse(format!(
-                "region {region} is already splitting at hash slot {running}. Wait until that split ends"
+                "its partition {region} is already splitting at hash slot {running}. Wait until `raftline \
+                 table describe` no longer shows that split"
             ));
         }
         (SplitPhase::Begin, None) => {

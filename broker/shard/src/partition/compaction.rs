@@ -256,7 +256,7 @@ impl Partition {
 
 fn ignored_command<P>(context: &mut Context<'_, '_, P>) {
     context.alarm(ShardAlarm::Unexpected(
-        "a compaction or deletion command in the log refers to entries that come after the command itself",
+        "the replica ignored an invalid cleanup entry in its log, and removed no records because of it",
     ));
 }
 

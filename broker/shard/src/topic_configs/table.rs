@@ -202,7 +202,7 @@ pub(super) const RAFTLINE_TABLE_QUOTA_BYTES: ConfigKey = key(
     Integer { min: 1, max: i64::MAX },
     "The maximum size in bytes of a key-value table (see raftline.table), or of each partition of a \
      sharded table. Writes that would exceed it are rejected. Each key and each etcd lease counts 100 \
-     extra bytes. Other topics ignore it.",
+     extra bytes. Topics that are not tables ignore this config.",
 );
 
 pub(super) const RAFTLINE_TABLE_REGION_BYTES: ConfigKey = key(
@@ -218,9 +218,10 @@ pub(super) const RAFTLINE_TABLE_REGIONS: ConfigKey = key(
     "raftline.table.regions",
     Text,
     Value(""),
-    Free("read-only: hash slots separated by commas, such as 0,8192"),
-    "The first Redis hash slot of each partition of a sharded Redis table. A plus sign marks a new \
-     partition whose keys are still being copied to it. This config is read-only.",
+    Free("none, because only Raftline sets this config"),
+    "Read-only. Shows how a sharded Redis table divides its keys among its partitions, by listing each \
+     partition's first hash slot, as in 0,8192. A plus sign marks a partition that a split is still \
+     filling.",
 );
 
 /// The config that controls whether compressed batches are validated. It may be set at any feature level. That is safe
@@ -318,16 +319,16 @@ pub const CONFIG_KEYS: [ConfigKey; 44] = [
         Long,
         Value("1"),
         Integer { min: 1, max: i64::MAX },
-        "The maximum number of records between fsyncs. The value makes no difference, because Raftline \
-         starts an fsync after every write.",
+        "Has no effect, and is accepted for compatibility with Kafka. Raftline starts an fsync after every \
+         write.",
     ),
     key(
         "flush.ms",
         Long,
         Value("0"),
         Integer { min: 0, max: i64::MAX },
-        "The maximum number of milliseconds between fsyncs. The value makes no difference, because Raftline \
-         starts an fsync after every write.",
+        "Has no effect, and is accepted for compatibility with Kafka. Raftline starts an fsync after every \
+         write.",
     ),
     key(
         "follower.replication.throttled.replicas",

@@ -123,8 +123,7 @@ pub(crate) fn check_altered(before: &Configs, after: &Configs) -> Result<(), Con
             &key,
             after,
             format!(
-                "this topic is a key-value table (see \
-            raftline.table), and a table needs the value {value}"
+                "this topic is a key-value table (see raftline.table), and a table needs the value {value}"
             ),
         )),
         None => Ok(()),

@@ -152,12 +152,12 @@ fn min_insync_replicas_cannot_exceed_a_majority() {
     assert_eq!(
         refused_together(&[("min.insync.replicas", "3")], 3),
         "min.insync.replicas: acks=all waits for a majority, which is 2 of the topic's 3 \
-         replicas: a higher value cannot be guaranteed"
+         replicas. Use 2 or less"
     );
     assert_eq!(
         refused_together(&[("min.insync.replicas", "2"), ("raftline.durability", "leader")], 3),
         "min.insync.replicas: with raftline.durability=leader, acks=all waits for the leader only. To \
-         require more replicas, first set that config to quorum"
+         require more replicas, first set raftline.durability=quorum"
     );
     let memory = configs(&[("min.insync.replicas", "2"), ("raftline.durability", "memory")]);
     assert_eq!(check_config_combination(&memory, 3), Ok(()));

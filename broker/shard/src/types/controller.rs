@@ -375,7 +375,8 @@ pub enum ControllerError {
     },
     /// A length or a count exceeds its limit.
     LimitExceeded {
-        what: &'static str,
+        /// The quantity, as a noun phrase. For a size, it ends in " in bytes".
+        what: String,
         /// The length or count that the request would lead to.
         asked: u64,
         max: u64,
@@ -454,13 +455,19 @@ impl fmt::Display for ControllerError {
                 )
             }
             Self::InvalidAssignment { why } => formatter.write_str(why),
-            Self::InvalidSplit { why } => write!(formatter, "cannot split the Redis table region: {why}"),
+            Self::InvalidSplit { why } => write!(formatter, "cannot split the table: {why}"),
             Self::InvalidFeatureLevel { why } => formatter.write_str(why),
+            Self::InvalidReplication { brokers: 0, .. } => formatter.write_str(
+                "no broker can take new replicas. Add a broker, or run `raftline cluster uncordon`",
+            ),
+            Self::InvalidReplication { asked: 0, brokers } => {
+                write!(formatter, "the topic cannot have 0 replicas: the number must be from 1 to {brokers}")
+            }
             Self::InvalidReplication { asked, brokers } => write!(
                 formatter,
-                "the topic cannot have {asked} replicas: {brokers} brokers are registered and not cordoned, \
-                 so the number must be from 1 to {brokers}. To allow more replicas, add a broker or run \
-                 `raftline cluster uncordon`"
+                "the topic cannot have {asked} replicas, because each needs its own broker and only \
+                 {brokers} can take new replicas. Ask for at most {brokers}, add a broker, or uncordon one \
+                 with `raftline cluster uncordon`"
             ),
             // These three match Kafka's wording, which users search for.
             Self::InvalidConfig { name, fault: ConfigFault::Unknown { names }, .. } => {
@@ -514,9 +521,9 @@ impl fmt::Display for ControllerError {
                 let room = max.saturating_sub(*held).saturating_sub(*kept);
                 write!(
                     formatter,
-                    "broker {node} can hold {max} replicas and has room for {room} more, but this request \
-                     needs {asked}. Ask for fewer partitions or replicas, or give that broker more open \
-                     files, memory maps or disk space (its startup log says which)"
+                    "this request needs {asked} replicas on broker {node}, which has room for only {room} \
+                     more (its limit is {max}). Ask for fewer partitions or replicas, or raise the limit. \
+                     The broker's startup log names the resource that sets it"
                 )
             }
             Self::SchemasChanged => formatter.write_str(
@@ -534,13 +541,13 @@ impl fmt::Display for ControllerError {
                  register that first",
                 DisplayName(subject)
             ),
-            Self::SchemaIdTaken { id } => write!(
-                formatter,
-                "another schema has the id {id}. Choose an \
-                unused id, or omit the id"
-            ),
+            Self::SchemaIdTaken { id } => {
+                write!(formatter, "another schema has the id {id}. Choose an unused id, or omit the id")
+            }
             Self::LimitExceeded { what, asked, max, advice } => {
-                write!(formatter, "the {what} would be {asked}, but the limit is {max}. {advice}")
+                let (what, unit) =
+                    what.strip_suffix(" in bytes").map_or((&**what, ""), |what| (what, " bytes"));
+                write!(formatter, "the {what} would be {asked}{unit}, but the limit is {max}. {advice}")
             }
         }
     }

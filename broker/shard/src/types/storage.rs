@@ -185,11 +185,16 @@ impl fmt::Display for ShardAlarm {
             Self::RecordIgnored { entry, reason } => write!(
                 formatter,
                 "all brokers skipped an invalid metadata change in log entry {} of term {}, because \
-                 {reason}. This is a bug in Raftline: keep the log files for a bug report",
+                 {reason}. This is a bug in Raftline: keep the data directory, and report it with \
+                 `raftline debug bundle`",
                 entry.index, entry.term
             ),
             Self::Unexpected(what) => {
-                write!(formatter, "{what}. This is a bug in Raftline: keep the log files for a bug report")
+                write!(
+                    formatter,
+                    "{what}. This is a bug in Raftline: keep the data directory, and report \
+                    it with `raftline debug bundle`"
+                )
             }
         }
     }

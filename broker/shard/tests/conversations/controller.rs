@@ -208,7 +208,7 @@ fn a_replication_factor_above_the_voter_limit_is_rejected() {
         if let ControllerCommand::CreateTopic { replication, .. } = &mut command {
             *replication = Some(asked);
         }
-        let (what, max) = ("number of replicas of one partition", 9);
+        let (what, max) = ("number of replicas of one partition".to_owned(), 9);
         let expected = ControllerError::LimitExceeded {
             what,
             asked: u64::from(asked),

@@ -227,7 +227,7 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
                 tracing::debug!(
                     partition = partition(),
                     %term,
-                    leader = leader.map(|leader| leader.0),
+                    leader = %leader.map_or_else(|| "none".to_owned(), |leader| leader.to_string()),
                     ?role,
                     "a replica's Raft role or term changed"
                 );
@@ -271,11 +271,7 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
 
     fn group_failed(&mut self, group: GroupId, reason: &str) {
         let partition = self.links.view.name_of(group);
-        tracing::error!(
-            partition,
-            reason,
-            "replica closed: this broker took its replica offline after a storage error"
-        );
+        tracing::error!(partition, reason, "replica closed: this broker took its replica offline");
         self.links.view.set_failed(group, reason.to_owned());
     }
 
@@ -285,8 +281,8 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
 
     fn segments_installed(&mut self, group: GroupId, through: Index) {
         tracing::info!(
-            partition = self.links.view.name_of(group), last_log_index = %through,
-            "the replica copied the leader's segment files to catch up"
+            partition = self.links.view.name_of(group), %through,
+            "the replica copied the leader's segment files to catch up, through log entry {through}"
         );
     }
 
@@ -319,7 +315,7 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
 
     fn in_sync(&mut self, group: GroupId, term: Term, nodes: Vec<NodeId>) {
         tracing::debug!(partition = self.links.view.name_of(group), %term,
-            brokers = %nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(","),
+            nodes = %nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(","),
             "the in-sync replicas changed");
         self.links.view.set_in_sync(group, term, nodes);
         self.leaders_changed = true;
