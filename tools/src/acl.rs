@@ -40,7 +40,7 @@ pub enum AclCommand {
         /// topic:NAME, group:NAME, transactional-id:NAME or cluster.
         #[arg(value_parser = resource)]
         resource: NamedResource,
-        /// Client address [default: an address that matches no host-specific ACL].
+        /// The client's IP address [default: consider only ACLs that apply to every host].
         #[arg(long)]
         host: Option<IpAddr>,
     },

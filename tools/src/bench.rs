@@ -26,7 +26,7 @@ use crate::global_options::GlobalOptions;
 use crate::produce::{Acks, CompressionArg};
 use anyhow::{Context as _, bail};
 use clap::{Args, Subcommand, ValueEnum};
-use raftline_client::{Client, ErrorCode, NewTopic, ProducerConfig};
+use raftline_client::{AdminError, Client, ErrorCode, NewTopic, ProducerConfig};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -50,7 +50,8 @@ pub struct LoadArgs {
     /// Topic to write to. It is created if necessary, and kept for `bench consume`.
     #[arg(long, default_value = "bench")]
     pub topic: String,
-    /// Number of topics to write round-robin: --topic, then the same name with -2, -3 and so on.
+    /// Number of topics to spread the records over. With `--topic bench`, they are named bench, bench-2, bench-3 and so
+    /// on.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub topics: u32,
     /// Number of partitions if the topic is created.
@@ -71,7 +72,7 @@ pub struct LoadArgs {
     /// Number of distinct keys, which determine the partitions [default: no keys].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub keys: Option<u64>,
-    /// Total records per second [default: unlimited; 1000 for e2e].
+    /// Total records per second [default: unlimited for `bench produce`, 1000 for `bench e2e`].
     #[arg(long, value_name = "R", value_parser = parse_rate, allow_negative_numbers = true)]
     pub rate: Option<f64>,
     /// Length of the measurement in seconds.
@@ -104,8 +105,8 @@ pub struct LoadArgs {
     /// Also write the results and charts to a self-contained HTML file.
     #[arg(long, value_name = "FILE")]
     pub html: Option<PathBuf>,
-    /// Also write each record's scheduled time and latency as CSV, preferably to a disk that no broker uses. If the run
-    /// is interrupted, up to 8 KiB at the end of the file may be missing.
+    /// Also write each record's planned send time and latency as CSV, preferably to a disk that no broker uses. An
+    /// interrupted run may lose the last 8 KiB.
     #[arg(long, value_name = "FILE")]
     pub latency_log: Option<PathBuf>,
 }
@@ -203,7 +204,17 @@ async fn ensure_topic(client: &Client, name: &str, args: &LoadArgs) -> anyhow::R
         Err(error) if error.code() == Some(ErrorCode::NotAuthorized) => {
             partitions_of(client, name).await.context(error)
         }
-        Err(error) => Err(error).context("cannot create the benchmark topic"),
+        Err(error) => Err(creation_error("topic", error)),
+    }
+}
+
+/// Describes a failure to create the benchmark's topic or table. A timeout's own message already names the request.
+fn creation_error(what: &str, error: AdminError) -> anyhow::Error {
+    match error {
+        AdminError::TimedOut { .. } => {
+            anyhow::anyhow!("{error}.\nCheck `raftline cluster health`, then retry")
+        }
+        other => anyhow::Error::new(other).context(format!("cannot create the benchmark {what}")),
     }
 }
 

@@ -180,7 +180,7 @@ pub enum Command {
         raftline bench e2e --rate 1000"
     )]
     Bench(bench::BenchCommand),
-    /// Inspect a broker's log files without changing them.
+    /// Inspect the partition and metadata logs in a broker's data directory, without changing them.
     #[command(subcommand)]
     Log(log::LogCommand),
     /// Print alert rules, a dashboard, a configuration file, completions or manual pages.

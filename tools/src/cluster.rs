@@ -82,7 +82,7 @@ pub enum ClusterCommand {
         /// The broker's node id.
         node: u32,
     },
-    /// Set a broker's leader priority. The replica with the highest priority leads.
+    /// Set a broker's leader priority. Brokers with a higher priority are preferred as partition leaders.
     Priority {
         /// The broker's node id.
         node: u32,
@@ -96,8 +96,8 @@ pub enum ClusterCommand {
     },
     /// Resize the cluster so that it consists of brokers 1 to COUNT.
     ///
-    /// Waits up to --timeout for those brokers, drains and removes the brokers with higher ids, and moves replicas to
-    /// brokers that have less than half of their fair share. You must start new brokers yourself.
+    /// Start any new brokers yourself; the command waits up to --timeout for them to join. It drains and removes the
+    /// brokers with higher ids. Then it moves replicas to brokers that have less than half of an even share.
     Scale(scale::ScaleArgs),
     /// Rebuild a broker's replicas after the loss of its data directory.
     ///
@@ -113,7 +113,7 @@ pub enum ClusterCommand {
         #[arg(long)]
         accept_loss: bool,
     },
-    /// NOT SAFE: recover the metadata from one broker's copy, after a majority of its copies is permanently lost.
+    /// NOT SAFE: recover the cluster metadata from one broker, after most brokers that store it are permanently lost.
     Recover(recovery::RecoverArgs),
     /// Create data directories for a new cluster from a backup. Needs no running broker.
     Restore(restore::RestoreArgs),
@@ -130,10 +130,11 @@ pub enum ClusterCommand {
         /// The broker's node id.
         node: u32,
     },
-    /// Tell a broker to trust its clock again after you have corrected it.
+    /// Confirm that a broker's clock is correct, so that time-based retention resumes.
     ///
-    /// While a broker distrusts its clock, time-based retention is paused on the partitions that it leads. This command
-    /// is needed only if fewer than three brokers can compare clocks.
+    /// A broker pauses time-based retention when its clock jumps or differs from the other brokers' clocks. Correct the
+    /// clock first. This command is needed only with fewer than three running brokers, or if all clocks jumped
+    /// together.
     TrustClock {
         /// The broker's node id.
         node: u32,
@@ -271,9 +272,8 @@ async fn trust_clock(common: &GlobalOptions, node: NodeId) -> anyhow::Result<Exi
             print_json(&json!({ "node": node.get(), "told": true, "wall_time_ms": says.0 }))?
         }
         OutputFormat::Text => print(&format!(
-            "broker {node} now trusts its clock, which reads {}. Time-based retention resumes on that broker. \
-             Retention pauses again if that clock differs from the other brokers' clocks: see `raftline cluster \
-             health`\n",
+            "Confirmed the clock of broker {node}, which reads {}. Time-based retention resumes on that \
+             broker, as long as its clock agrees with the other brokers' clocks\n",
             time::format_time(says.0)
         ))?,
     }

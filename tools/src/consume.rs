@@ -51,9 +51,8 @@ pub struct ConsumeArgs {
     /// Stop after this many records.
     #[arg(long, short = 'n', value_name = "COUNT")]
     number: Option<u64>,
-    /// Stop at the current end of each partition. With --group, stop when the whole group has reached it. With --share,
-    /// stop when the group has no backlog. Delayed records, unwritten dead-letter records and records behind an open
-    /// transaction count as backlog.
+    /// Stop at the current end of each partition. With --group, wait until all members have reached it. With --share,
+    /// wait until the group has finished every record, even those that cannot be delivered yet.
     #[arg(long)]
     until_end: bool,
     /// Which records of transactions to read.

@@ -18,7 +18,7 @@ use std::path::PathBuf;
 /// The subcommands of `raftline context`.
 #[derive(Debug, Subcommand)]
 pub enum ContextCommand {
-    /// Save --brokers and the security flags under a name. The first context becomes current.
+    /// Save --brokers and the TLS and login flags under a name. The first context becomes current.
     Create {
         /// A name for the context.
         name: String,
@@ -186,8 +186,9 @@ pub fn command_with_defaults(
     for flag in savable() {
         let mut value = flags.remove(&flag);
         if let Some(path) = value.as_mut().filter(|value| flag != "username" && value.starts_with('~')) {
-            let expanded = files::expand_home(path, std::env::home_dir().as_deref())
-                .map_err(|expected| anyhow::anyhow!("`{flag}` of context `{name}`: expected {expected}"))?;
+            let expanded = files::expand_home(path, std::env::home_dir().as_deref()).map_err(|expected| {
+                anyhow::anyhow!("context `{name}` has the invalid --{flag} `{path}`. Expected {expected}")
+            })?;
             *path = expanded.display().to_string();
         }
         grammar = grammar.mut_arg(id_of(&flag), |arg| {

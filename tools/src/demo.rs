@@ -283,7 +283,8 @@ impl Scenario<'_> {
             }
             if since.elapsed() > CATCH_UP_MAX {
                 bail!(
-                    "the cluster has not recovered within {CATCH_UP_MAX:?} of the restart: {}",
+                    "the cluster has not recovered within {CATCH_UP_MAX:?} of the restart. The machine may be \
+                     overloaded, so run the demo again.\nRemaining problems: {}",
                     problems.join("; ")
                 );
             }

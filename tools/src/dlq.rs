@@ -36,7 +36,7 @@ pub struct LetterListArgs {
     /// Only the dead-letter records of this share group.
     #[arg(long, short, value_name = "GROUP", requires = "topic")]
     group: Option<String>,
-    /// Also list the records that `dlq redrive` has already resent or skipped.
+    /// Also list the records that `dlq redrive` has already handled.
     #[arg(long, requires = "topic")]
     all: bool,
     /// List at most this many records.

@@ -36,8 +36,8 @@ pub struct GlobalOptions {
     /// Output format. Diagnostics always go to stderr.
     #[arg(short, long, global = true, help_heading = "Global options", value_enum, default_value_t)]
     pub output: OutputFormat,
-    /// How long to wait for the cluster, such as 30 or 2m. For `produce` it applies to each record. `consume` fails after this long
-    /// without a reachable broker, but waits indefinitely for new records.
+    /// How long to wait for the cluster: seconds, or a duration such as 2m. `produce` waits this long for each record.
+    /// `consume` waits this long for a reachable broker, but indefinitely for new records.
     #[arg(long, global = true, help_heading = "Global options", value_name = "SECONDS", default_value_t = 10.0, value_parser = parse_timeout)]
     pub timeout: f64,
     #[command(flatten)]
@@ -88,9 +88,15 @@ impl GlobalOptions {
             || self.login.certificate_problem().map(|problem| format!("\n{problem}")).unwrap_or_default();
         Client::connect(self.brokers.clone(), config).await.map_err(|error| match error {
             // The broker is up in this case, and the message has its own advice.
-ConnectError::Unreachable { tried } if tried.to_string().contains("does not answer in TLS") => {
-anyhow!("{tried}{}", problem()) }
-ConnectError::Unreachable { tried } => anyhow!(
+            ConnectError::Unreachable { tried } if tried.to_string().contains("does not answer in TLS") => {
+                anyhow!("{tried}{}", problem())
+            }
+ConnectError::Unreachable { tried } if tried.to_string().contains("cannot resolve") => anyhow!(
+                "no broker answered ({tried}). If the address is wrong, set it with --brokers or \
+                 RAFTLINE_BROKERS{}",
+                problem()
+            ),
+            ConnectError::Unreachable { tried } => anyhow!(
                 "no broker answered ({tried}): is the cluster up? If the address is wrong, set it with --brokers \
                  or RAFTLINE_BROKERS. To start a local broker, run `raftline broker --dev`{}",
                 problem()

@@ -83,7 +83,11 @@ pub fn run() -> ExitCode {
     }
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
-        Err(error) => return fail(&anyhow::Error::new(error).context("cannot start the command's threads")),
+        Err(error) => {
+            return fail(&anyhow::anyhow!(
+                "raftline cannot start: {error}. Check the limits on open files and processes (ulimit -n and -u)"
+            ));
+        }
     };
     let result = runtime.block_on(dispatch(common, command, &matches));
     // A task that still waits for a broker must not delay the exit.

@@ -22,7 +22,8 @@ pub struct LockArgs {
     /// Lock name. The lock uses the keys that start with `NAME/`.
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     name: String,
-    /// The table that holds the lock. Only the default table is created if it does not exist.
+    /// Name of the key-value table that stores the lock. The default table is created automatically; any other must
+    /// exist.
     #[arg(long, default_value = DEFAULT_TABLE)]
     table: String,
     /// Seconds after which the lock is released if this process dies or cannot reach the cluster.
@@ -31,7 +32,7 @@ pub struct LockArgs {
     /// Exit with code 10 if the lock is taken. By default the wait has no limit, whatever --timeout is.
     #[arg(long)]
     no_wait: bool,
-    /// Seconds between SIGTERM and SIGKILL when the command must be stopped.
+    /// Seconds between SIGTERM and SIGKILL when raftline stops the command, for example because the lock was lost.
     #[arg(long, value_name = "SECONDS", default_value_t = 2, value_parser = crate::units::whole_seconds(0..=86_400))]
     kill_after: u64,
     /// The command to run, and its arguments.
@@ -79,9 +80,9 @@ pub async fn run(common: &GlobalOptions, args: LockArgs) -> anyhow::Result<ExitC
     };
     if let Err(error) = lock.release().await {
         note(&format!(
-            "warning: the lock `{name}` was not released. No action is needed, because it expires within \
-             {} s.\nCause: {error}",
-            args.ttl
+            "warning: the lock `{name}` was not released from table `{}`. No action is needed, because it \
+             expires within {} s.\nCause: {error}",
+            args.table, args.ttl
         ));
     }
     result.map(ExitCode::from)
@@ -92,10 +93,7 @@ async fn ensure_table(client: &Client, table: &str) -> anyhow::Result<()> {
     match client.table(table).revision().await {
         Err(TableError::NotFound { .. }) => match client.admin().create_table(&NewTable::new(table)).await {
             Err(error) if error.code() != Some(ErrorCode::TopicExists) => Err(error).with_context(|| {
-                format!(
-                    "locks are stored in table `{table}` (a topic of that name), which is missing and \
-                     cannot be created"
-                )
+                format!("cannot create the topic `{table}`, which stores the table of locks")
             }),
             _ => Ok(()),
         },
@@ -111,8 +109,8 @@ async fn supervise(args: &LockArgs, lock: &Lock, signals: &mut ForwardedSignals)
     command.env("LOCK_TABLE", &args.table).env("LOCK_KEY", lock.key());
     command.env("LOCK_FENCING_TOKEN", lock.token().to_string());
     let mut tree = ProcessTree::new().context(
-        "the command was not run, because raftline cannot supervise child processes here. Check whether a \
-         sandbox forbids prctl(PR_SET_CHILD_SUBREAPER). The system reported",
+        "the command was not run, because raftline may not supervise child processes here. Run it outside the \
+         sandbox, or allow the `prctl` system call. The system reported",
     )?;
     if let Err(error) = tree.spawn(&mut command) {
         note(&format!("error: cannot run `{}`: {error}", args.command[0].display()));

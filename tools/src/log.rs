@@ -28,12 +28,12 @@ use std::process::ExitCode;
 /// The subcommands of `raftline log`.
 #[derive(Debug, Subcommand)]
 pub enum LogCommand {
-    /// Print log entries.
+    /// Print the Raft log entries, such as record batches and membership changes.
     Dump(DumpArgs),
     /// Check every checksum, index, term and offset. Exit code 1 on actual or possible corruption.
     Verify {
-        /// A broker's data directory, or a Raft group's directory inside it. Missing entries can be detected only if
-        /// the broker's state file (next to the `groups` directory) is present. May be repeated.
+        /// A broker's data directory, or a Raft group's directory inside it. Entries missing at the end of a log can be
+        /// detected only within a complete data directory. May be repeated.
         #[arg(required = true)]
         dirs: Vec<PathBuf>,
     },
@@ -85,8 +85,9 @@ fn dump(common: &GlobalOptions, args: &DumpArgs) -> anyhow::Result<ExitCode> {
     for place in location::find(&args.dir, args.group.map(GroupId))? {
         if place.floor.is_none() {
             output::note(
-                "The newest records may be missing, because the broker's state file and journal were not found. Run \
-                 the command on the broker's complete data directory.",
+                "The newest records may be missing from this output, because the broker keeps its latest \
+                 writes in other files, which were not found. Run the command on the broker's complete data \
+                 directory.",
             );
         }
         if args.segments {
@@ -205,7 +206,10 @@ fn entry_text(header: &EntryHeader, body: &EntryBody, view: Option<&BatchView>) 
         }
         EntryBody::Snapshot(SnapshotPart { part, is_last, records }) => {
             let end = if *is_last { " (the last)" } else { "" };
-            format!("{place} cluster metadata snapshot, part {part}{end}, with {} records", records.len())
+            format!(
+                "{place} cluster metadata snapshot, part {part}{end}, with {} metadata items",
+                records.len()
+            )
         }
         EntryBody::Command(command) => format!("{place} {}", command_text(command)),
         EntryBody::Gap { offsets: 0 } => format!("{place} dropped by compaction"),
@@ -243,8 +247,7 @@ fn command_text(command: &Command) -> String {
         Command::Producers { producers } => {
             let describe = |producer: &ProducerState| {
                 format!(
-                    "producer {} (epoch {}, last sequence \
-    {})",
+                    "producer {} (epoch {}, last sequence {})",
                     producer.id,
                     producer.epoch,
                     last_sequence(producer)
@@ -380,7 +383,9 @@ fn dump_segments(common: &GlobalOptions, place: &LogLocation) -> anyhow::Result<
                     (false, _) if segment.blank => "empty".into(),
                     (false, _) => "obsolete".into(),
                     (true, None) => "in use".into(),
-                    (true, Some(through)) => format!("in use, compacted through index {through}"),
+                    (true, Some(through)) => {
+                        format!("in use, records compacted by key through Raft index {through}")
+                    }
                 },
             ]
         })

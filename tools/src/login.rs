@@ -22,7 +22,7 @@ pub struct LoginArgs {
     /// Connect with TLS, and authenticate with this certificate.
     #[arg(long, global = true, help_heading = HEADING, value_name = "FILE", env = "RAFTLINE_CLIENT_CERT")]
     client_cert: Option<PathBuf>,
-    /// Private key of the certificate [default: the same path, ending in .key].
+    /// Private key for --client-cert [default: that file's path, with the extension replaced by .key].
     #[arg(long, global = true, help_heading = HEADING, value_name = "FILE", env = "RAFTLINE_CLIENT_KEY", hide_env_values = true)]
     client_key: Option<PathBuf>,
     /// Log in as this user, with the password in RAFTLINE_PASSWORD or in --password-file.
@@ -76,7 +76,9 @@ impl LoginArgs {
             "\nLog in with --username, --token-file or --client-cert"
         } else if failure.contains("requires a valid client certificate") {
             if self.client_cert.is_none() { "\nGive a client certificate with --client-cert" } else { "" }
-        } else if failure.contains("UnknownIssuer") || failure.contains("trust file") {
+        } else if failure.contains("trust file") {
+            "\nThe trust file is the file that --ca-cert names"
+        } else if failure.contains("UnknownIssuer") {
             "\n--ca-cert must name a file with the broker's certificate, or with the CA that issued it"
         } else {
             ""

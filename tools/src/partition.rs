@@ -71,7 +71,7 @@ pub enum PartitionCommand {
 pub struct TransferArgs {
     /// TOPIC/PARTITION.
     partition: PartitionArg,
-    /// Node id of the new leader [default: the best candidate].
+    /// Node id of the new leader [default: the most up-to-date follower].
     #[arg(long, value_name = "NODE")]
     to: Option<u32>,
 }
@@ -331,9 +331,9 @@ async fn transfer(common: &GlobalOptions, admin: &Admin, args: &TransferArgs) ->
             && begun.elapsed() >= TRANSFER_WAIT
         {
             bail!(
-                "leadership of {topic}/{partition} moved to broker {now} instead of broker {to}: check with \
-                 `raftline partition describe {topic}/{partition}` whether the replica on broker {to} is \
-                 offline"
+                "leadership of {topic}/{partition} moved to broker {now} instead of broker {to}. Try again \
+                 once `raftline partition describe {topic}/{partition}` shows the replica on broker {to} \
+                 online and caught up"
             );
         }
         if Instant::now() >= common.deadline() {

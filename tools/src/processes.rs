@@ -48,7 +48,10 @@ impl Processes {
     /// # Errors
     /// The directory cannot be created, or a process cannot be started.
     pub fn start(count: u32) -> anyhow::Result<Self> {
-        let addresses = free_addresses(count as usize).context("cannot find free ports")?;
+        let addresses = free_addresses(count as usize).context(
+            "cannot open sockets for the brokers. Check the limit on open files (ulimit -n). The system \
+             reported",
+        )?;
         let (http, mut flags) = (free_http(), vec![Vec::new(); addresses.len()]);
         flags[0].extend(http.as_ref().map(|_| format!("--http={HTTP}")));
         let mut processes = Self::start_at("demo", None, addresses.into_iter().zip(flags).collect())?;
@@ -149,8 +152,8 @@ impl Processes {
         for (index, child) in self.children.iter_mut().enumerate() {
             let Some(child) = child else { continue };
             if let Some(status) = child.try_wait().context(
-                "cannot tell whether the broker processes are still running. Run the command again from a \
-                 plain shell. The system reported",
+                "cannot check on the broker processes. Make sure that the program that starts raftline does \
+                 not ignore SIGCHLD. The system reported",
             )? {
                 let log = log_path(&self.path, index + 1);
                 bail!(

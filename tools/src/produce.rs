@@ -19,8 +19,8 @@ use anyhow::Context as _;
 use clap::{Args, ValueEnum};
 
 use raftline_client::{
-    Compression, Delivery, DeliveryError, Durability, Idempotence, MissingTopic, Producer, ProducerConfig,
-    Ticket,
+    Compression, Delivery, DeliveryError, Durability, Idempotence, MissingTopic, Outcome, Producer,
+    ProducerConfig, Ticket,
 };
 use serde_json::json;
 use std::collections::{BTreeMap, VecDeque};
@@ -71,7 +71,7 @@ pub enum Acks {
     Memory,
     /// After the leader has fsynced it.
     Leader,
-    /// As soon as it has an offset. It may be lost if the leader crashes.
+    /// After the leader has assigned an offset, before any fsync. The record may be lost if the leader crashes.
     None,
 }
 
@@ -230,6 +230,8 @@ struct DeliveryTotals {
     records: u64,
     bytes: u64,
     failed: u64,
+    /// The number of failed records that may have been stored anyway.
+    unknown: u64,
     failure: Option<(u64, DeliveryError)>,
     partitions: BTreeMap<u32, Range>,
 }
@@ -268,6 +270,7 @@ impl DeliveryTotals {
             }
             Err(error) => {
                 self.failed += 1;
+                self.unknown += u64::from(error.outcome() == Outcome::Unknown);
                 self.failure.get_or_insert((line, error));
             }
         }
@@ -276,10 +279,13 @@ impl DeliveryTotals {
     fn check(&mut self) -> anyhow::Result<()> {
         let Some((line, error)) = self.failure.take() else { return Ok(()) };
         let (records, failed) = (self.records, self.failed);
+        let unknown = match self.unknown {
+            0 => String::new(),
+            count => format!(" ({count} of those may be stored too)"),
+        };
         Err(error).with_context(|| {
             format!(
-                "{records} records stored, {failed} not acknowledged (some of those may be stored \
-                 too).\nThe first failure is at line {line}"
+                "{records} records stored, {failed} not acknowledged{unknown}.\nThe first failure is at line {line}"
             )
         })
     }

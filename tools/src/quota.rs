@@ -46,8 +46,8 @@ pub struct EntityArgs {
     /// Connections from this address.
     #[arg(long)]
     ip: Option<String>,
-    /// Select the default quota for users, client ids or addresses. Each user, client id or address without a quota of
-    /// its own gets the full default quota.
+    /// Act on the default quota of this type, which applies separately to each user, client id or address that has no
+    /// quota of its own.
     #[arg(long, value_name = "TYPE", value_delimiter = ',', value_parser = QuotaEntity::TYPES)]
     default: Vec<String>,
 }
@@ -75,7 +75,7 @@ pub async fn run(common: &GlobalOptions, command: QuotaCommand) -> anyhow::Resul
         }
         QuotaCommand::Delete { keys, .. } => {
             quotas.retain(|quota| quota.entity == entity && (keys.is_empty() || keys.contains(&quota.kind)));
-            ensure!(!quotas.is_empty(), "no such quota: see `raftline quota list`");
+            ensure!(!quotas.is_empty(), "no such quota is set for {entity}: see `raftline quota list`");
             admin
                 .alter_quotas(
                     &quotas.iter().cloned().map(|quota| Quota { rate: None, ..quota }).collect::<Vec<_>>(),

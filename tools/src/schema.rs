@@ -96,11 +96,12 @@ pub enum SchemaCommand {
         #[arg(long, conflicts_with = "set")]
         reset: bool,
     },
-    /// Show or set the mode, such as read-only or import.
+    /// Show or set which changes the registry or a subject accepts, such as none (read-only).
     Mode {
         /// Subject [default: the global setting].
         subject: Option<String>,
-        /// READWRITE, READONLY, READONLY_OVERRIDE, or IMPORT (schemas are copied from another registry, with their ids).
+        /// READWRITE, READONLY, READONLY_OVERRIDE (read-only, whatever the subjects' own modes are), or IMPORT (accept
+        /// schemas from another registry, with their ids).
         #[arg(long, value_name = "MODE")]
         set: Option<String>,
         /// Remove the subject's own setting.
@@ -270,11 +271,12 @@ pub async fn run(common: &GlobalOptions, command: SchemaCommand) -> anyhow::Resu
         }
         SchemaCommand::Delete { subject, version, permanent } => {
             let versions = admin.delete_schema(&subject, version, permanent).await?;
+            let (noun, it) = if versions.len() == 1 { ("version", "it") } else { ("versions", "them") };
             let numbers = numbers(&versions);
             let text = match permanent {
-                true => format!("Permanently deleted version {numbers} of {subject}\n"),
+                true => format!("Permanently deleted {noun} {numbers} of {subject}\n"),
                 false => format!(
-                    "Soft-deleted version {numbers} of {subject}; repeat with --permanent to remove it\n"
+                    "Soft-deleted {noun} {numbers} of {subject}; repeat with --permanent to remove {it}\n"
                 ),
             };
             (json!({ "subject": subject, "versions": versions, "permanent": permanent }), text)
@@ -325,7 +327,9 @@ fn setting(subject: &str, value: &str, is_own: bool) -> String {
     match (subject, is_own) {
         ("", _) => format!("{value} (global default)\n"),
         (_, true) => format!("{value}\n"),
-        (_, false) => format!("{value} (inherited; not set for {subject} itself)\n"),
+        (_, false) => {
+            format!("{value} (inherited from the global or context default; not set for {subject} itself)\n")
+        }
     }
 }
 
@@ -363,7 +367,7 @@ async fn describe(admin: &Admin, subject: &str) -> anyhow::Result<(Value, String
     );
     for SchemaReference { name, subject, version, .. } in &schema.references {
         let (name, subject) = (printable(name), printable(subject));
-        text.push_str(&format!("uses           version {version} of {subject} as {name}\n"));
+        text.push_str(&format!("references     {name} (version {version} of subject {subject})\n"));
     }
     text.push_str(&format!("\n{}\n", schema.text.trim_end()));
     Ok((document, text))

@@ -28,10 +28,10 @@ pub enum ShareCommand {
         /// The share group id.
         group: String,
     },
-    /// Reset the start offsets of an empty share group. This discards its delivery counts, its delivery delays, and the
-    /// records that still wait to be written to its dead-letter topic.
+    /// Reset the start offsets of a share group that has no members. This discards its delivery counts, its retry
+    /// delays, and the records that still wait to be written to its dead-letter topic.
     Reset(ShareResetArgs),
-    /// Delete an empty share group, or only its progress in one topic. The group's configs remain.
+    /// Delete a share group that has no members, or only its progress in one topic. The group's configs remain.
     Delete {
         /// The share group id.
         group: String,

@@ -32,7 +32,7 @@ pub enum TableCommand {
     /// List tables.
     #[command(visible_alias = "ls")]
     List,
-    /// Show a table's size and replicas. For a Redis table, also show the hash slots of each partition.
+    /// Show a table's size and replicas. For a Redis table, also show its regions (ranges of hash slots).
     Describe {
         /// Table name.
         table: String,
@@ -48,7 +48,7 @@ pub enum TableCommand {
         raftline table put settings logo < logo.png\n  \
         raftline table put settings owner ann --if-absent")]
     Put(writes::PutArgs),
-    /// Delete a key or a range of keys. To delete the table itself, use `raftline topic delete`.
+    /// Delete a key or a range of keys. A table is stored as a topic, so `raftline topic delete` deletes a whole table.
     #[command(after_help = "Examples:\n  \
         raftline table delete settings limits/upload\n  \
         raftline table delete settings --prefix limits/")]
@@ -91,11 +91,11 @@ pub struct CreateTableArgs {
     /// Replication factor [default: the cluster's].
     #[arg(long, short, value_name = "R", value_parser = clap::value_parser!(u32).range(1..))]
     replication: Option<u32>,
-    /// Maximum size of the table. For a sharded table, the limit applies to each of its partitions. Every replica holds its data in memory
-    /// [default: 1GiB].
+    /// Maximum size of the table, or of each region with --sharded. Every replica holds its data in memory [default:
+    /// 1GiB].
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     quota: Option<u64>,
-    /// Set a config of the table's topic (see `raftline topic configs`). May be repeated.
+    /// Set a config of the topic that stores the table (see `raftline topic configs`). May be repeated.
     #[arg(long = "config", short, value_name = "NAME=VALUE", value_parser = parse_config)]
     configs: Vec<(String, String)>,
     /// Succeed if the table already exists.

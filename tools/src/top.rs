@@ -27,7 +27,8 @@ pub struct TopArgs {
     /// Refresh interval in seconds.
     #[arg(long, value_name = "SECONDS", default_value_t = 2, value_parser = units::whole_seconds(1..=3600))]
     interval: u64,
-    /// Sort by this column, in every table that has it.
+    /// Sort every pane that has this column. `commit` is commit latency, `leads` is partitions led, and `sync` is fsync
+    /// time.
     #[arg(long, value_name = "COLUMN", value_parser = SORT_KEYS)]
     sort: Option<String>,
     /// Show only the topics and groups whose names contain this text, ignoring case.
@@ -65,7 +66,10 @@ pub async fn run(common: &GlobalOptions, args: TopArgs) -> anyhow::Result<()> {
                     old.advance(TopSnapshot { group_detail, ..seen });
                 }),
                 Err(error) => latest.send_modify(|old| {
-                    (old.is_healthy, old.headline) = (false, format!("these figures are stale: {error}"))
+                    (old.is_healthy, old.headline) = (
+                        false,
+                        format!("these figures are stale, because the last refresh failed. Cause: {error}"),
+                    )
                 }),
             }
         }

@@ -62,7 +62,8 @@ pub struct DeleteTopicsArgs {
     /// Topic names, or patterns such as 'orders-{eu,us}' and 'test-{1..3}'.
     #[arg(required = true, value_name = "NAME")]
     names: Vec<String>,
-    /// Treat the names as regular expressions that match whole names, excluding `__` topics. Asks for confirmation.
+    /// Treat the names as regular expressions that match whole names. Skips internal topics (names starting with `__`).
+    /// Asks for confirmation.
     #[arg(long, short)]
     regex: bool,
     /// With --regex: list the matching topics without deleting them.

@@ -19,7 +19,8 @@ const BAR_WIDTH: u64 = 40;
 pub enum TraceCommand {
     /// Write one real record and show where its time went. Use a scratch topic.
     ///
-    /// Consumers read the record like any other, and one that expects a schema fails on it. It has the header `raftline-trace`.
+    /// The record has the header `raftline-trace`. Consumers read it like any other record, so consumers that expect a
+    /// schema will fail.
     Produce {
         /// The topic to write the record to.
         topic: String,

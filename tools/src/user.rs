@@ -51,8 +51,7 @@ pub struct PasswordArgs {
     /// Read the password from the first line of stdin instead of generating one.
     #[arg(long)]
     password_stdin: bool,
-    /// Read the new password from this file. If you do not log in with --username, you can use --password-file for this
-    /// instead.
+    /// Read the user's new password from this file. Without --username, --password-file does the same.
     #[arg(long, value_name = "FILE", conflicts_with = "password_stdin")]
     new_password_file: Option<PathBuf>,
     /// Number of PBKDF2 iterations.
@@ -91,9 +90,8 @@ impl PasswordArgs {
             (None, Some(file), None) if is_flag => file,
             (None, Some(_), Some(operator)) if is_flag => {
                 note(&format!(
-                    "note: --password-file is the password for logging in as {operator}, so it does not set the \
-                     new password. A password for {} is generated instead. To choose that password yourself, add \
-                     --new-password-file",
+                    "note: a password for {} is generated, because --password-file only logs you in as \
+                     {operator}. To choose the password yourself, add --new-password-file",
                     self.name
                 ));
                 return Ok(None);

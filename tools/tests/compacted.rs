@@ -97,5 +97,5 @@ fn compacted_log_is_dumped_verified_and_compared() {
     let json = raftline(&["log", "dump", path, "-o", "json"]);
     assert!(json.lines().next().is_some_and(|line| line.contains(r#""kind":"gap""#)), "{json}");
     let segments = raftline(&["log", "dump", path, "--segments"]);
-    assert!(segments.contains("compacted through index 9"), "{segments}");
+    assert!(segments.contains("compacted by key through Raft index 9"), "{segments}");
 }

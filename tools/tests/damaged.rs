@@ -100,7 +100,7 @@ fn log_without_its_state_file_is_not_reported_as_intact() {
     copy(&dir, &apart);
     let (code, text) = verify(&apart);
     assert!(
-        code == Some(0) && text.contains("whether entries are missing at the end is unknown"),
+        code == Some(0) && text.contains("entries missing at the end cannot be detected"),
         "{code:?} {text}"
     );
     damage(&apart);

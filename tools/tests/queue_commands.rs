@@ -186,7 +186,11 @@ fn redrive_stops_at_a_missing_record_unless_told_to_skip_it() {
     reject_all(&broker, "g", false);
     run(&broker, "topic delete-records t --before 1 --yes", "");
     run(&broker, "produce dlq.t -p 0", "not a letter");
-    assert_refused(&broker, "dlq redrive dlq.t", "t/0@0 is no longer in the log");
+    assert_refused(
+        &broker,
+        "dlq redrive dlq.t",
+        "offset 0 of t/0, and that original record is no longer in the log",
+    );
     assert_eq!(json(&broker, "dlq list")[0]["not_redriven"], 3);
     let skipped = json(&broker, "dlq redrive dlq.t --skip-missing");
     assert_eq!([&skipped["records"], &skipped["missing"]], [1, 2]);

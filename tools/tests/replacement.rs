@@ -28,7 +28,7 @@ fn a_lost_data_directory_is_replaced_by_one_command() {
     };
     assert!(given_up.contains("start broker 3 with an empty data directory"), "{given_up}");
     let health = three.text(&["cluster", "health"]);
-    assert!(health.contains("was lost with broker 3"), "{health}");
+    assert!(health.contains("broker 3 has lost its data"), "{health}");
 
     let mut waiting = three.spawn(&["cluster", "replace", "3"]);
     let mut progress = BufReader::new(waiting.stderr.take().expect("piped")).lines();
@@ -59,10 +59,10 @@ fn a_disk_with_an_only_copy_is_replaced_once_the_loss_is_accepted() {
     until_said("nothing was moved: single/", || three.text(&["cluster", "drain", "3"]));
     let refused = until_said("only copy of single/", || three.text(&["cluster", "replace", "3"]));
     assert!(refused.contains("cluster replace 3 --accept-loss"), "{refused}");
-    until_said("was not typed", || three.typing(&accept, "yes"));
+    until_said("the answer was not `accept data loss`", || three.typing(&accept, "yes"));
     let given_up = three.typing(&accept, "accept data loss");
     assert!(
-        given_up.contains("ALL records of single/") && given_up.contains("Abandoned the data directory"),
+        given_up.contains("ALL records of single/") && given_up.contains("never again use the old data"),
         "{given_up}"
     );
     three.start_one(3, &[]);
@@ -105,7 +105,7 @@ fn drain_waits_for_replicas_that_are_already_moving() {
         kill_process(pid, Signal::STOP).expect("it runs");
         three.text(&["partition", "move", "t/0", "--replicas", "1,2,4", "--no-wait"])
     };
-    until_said("Moving the replicas of t/0 to 1,2,4", moves);
+    until_said("Moving the replicas of t/0 to brokers 1, 2 and 4", moves);
     until_said("1 moving", || three.text(&["topic", "list"]));
     let mut drain = three.spawn(&["cluster", "drain", "3"]);
     let mut progress = BufReader::new(drain.stderr.take().expect("piped")).lines();
@@ -123,7 +123,7 @@ fn a_cordoned_broker_gets_no_new_replicas() {
     assert!(three.text(&["cluster", "cordon", "2"]).contains("broker 2 is cordoned: no new replicas"));
     assert!(three.text(&["cluster", "nodes"]).contains("cordoned"));
     let refused = three.text(&["topic", "create", "u", "--replication", "3"]);
-    assert!(refused.contains("2 brokers are registered and not cordoned"), "{refused}");
+    assert!(refused.contains("only 2 can take new replicas"), "{refused}");
     three.run(&["topic", "create", "u", "--partitions", "3", "--replication", "2"]);
     for partition in ["u/0", "u/1", "u/2"] {
         let refused = three.text(&["partition", "move", partition, "--replicas", "1,2"]);
@@ -148,17 +148,15 @@ fn until_all_hold(three: &ThreeBrokers, records: u64) {
 fn last_of_three_brokers_is_recovered_and_the_others_rejoin_empty() {
     let mut three = ThreeBrokers::start(1);
     three.write("t", "1\n2\n");
-    assert!(three.text(&["cluster", "recover"]).contains("a majority is reachable"));
-    assert!(
-        three.text(&["partition", "recover", "t/0"]).contains("only leaderless partitions need recovery")
-    );
+    assert!(three.text(&["cluster", "recover"]).contains("that store the metadata is reachable"));
+    assert!(three.text(&["partition", "recover", "t/0"]).contains("every selected partition has a leader"));
     until_all_hold(&three, 2);
     three.kill(2);
     three.kill(3);
     until_said("t/0: the copy on broker 1 is kept (offsets 0 up to 2", || {
         three.text(&["cluster", "recover", "--dry-run"])
     });
-    assert!(three.typing(&["cluster", "recover"], "yes").contains("was not typed"));
+    assert!(three.typing(&["cluster", "recover"], "yes").contains("the answer was not `accept data loss`"));
     until_said("Recovered the metadata", || {
         three.typing(&["cluster", "recover", "--to", "1"], "accept data loss")
     });
@@ -196,7 +194,7 @@ fn new_cluster_is_restored_from_backups_of_different_ages() {
     let [first, second, third] = [1, 2, 3].map(|node| three.data_dir(node).display().to_string());
     let restore =
         ["cluster", "restore", &first, &second, &third, "--to", folder.path().to_str().expect("text")];
-    assert!(three.text(&[&restore[..], &["--dry-run"]].concat()).contains("t/1: the offsets from 0"));
+    assert!(three.text(&[&restore[..], &["--dry-run"]].concat()).contains("t/1: offsets 0 up to"));
     flip(&three, 3, "groups/0/0000000000000001.segment", |_| Some(20));
     let said = three.text(&restore);
     assert!(said.contains("--node-id 3") && said.contains("COPY OF BROKER 3 IS DAMAGED"), "{said}");
@@ -572,13 +570,16 @@ fn with_a_damaged_last_copy() -> ThreeBrokers {
 #[test]
 fn partition_with_a_corrupt_last_copy_is_recreated_only_with_empty() {
     let three = with_a_damaged_last_copy();
-    until_said("--empty to recreate each partition", || {
+    until_said("--empty to recreate a partition", || {
         three.typing(&["partition", "recover", "--all"], "accept data loss")
     });
     let said = until_said("recovered: 1 of 1", || {
         three.typing(&["partition", "recover", "--all", "--empty"], "accept data loss")
     });
-    assert!(said.contains("t/0: ALL its records are lost") && said.contains("COPY ON BROKER 1"), "{said}");
+    assert!(
+        said.contains("t/0: ALL its records will be lost") && said.contains("COPY ON BROKER 1"),
+        "{said}"
+    );
     three.until_healthy();
     three.write("t", "3\n");
     assert_eq!(three.numbers(), [3]);
@@ -592,7 +593,7 @@ fn replace_warns_of_an_only_copy_even_if_other_replicas_are_awaited() {
         format!("voters: {}", nodes.matches(r#""voter":true"#).count())
     });
     three.kill(1);
-    until_said("ALL records of t/0 will be lost\n", || {
+    until_said("ALL records of t/0 will be lost, because broker 1 had the only copy\n", || {
         three.typing(&["cluster", "replace", "1", "--accept-loss"], "no")
     });
 }

@@ -33,7 +33,10 @@ fn subjects_are_registered_checked_and_deleted() {
     assert_eq!(broker.text(&["schema", "config", "orders-value", "--set", "none"], b""), "NONE\n");
     broker.ok(&["schema", "check", "orders-value"], WITHOUT_DEFAULT);
     let reset = broker.text(&["schema", "config", "orders-value", "--reset"], b"");
-    assert_eq!(reset, "BACKWARD (inherited; not set for orders-value itself)\n");
+    assert_eq!(
+        reset,
+        "BACKWARD (inherited from the global or context default; not set for orders-value itself)\n"
+    );
     let wrong = broker.refused(&["schema", "config", "--set", "SOME"], b"");
     assert!(wrong.contains("FULL_TRANSITIVE"), "{wrong:?}");
     let read_only = broker.json(&["schema", "mode", "--set", "READONLY"], b"");

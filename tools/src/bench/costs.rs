@@ -70,9 +70,9 @@ impl Costs {
             );
         };
         format!(
-            "CPU cores used: brokers {:.2}, load generator {load:.2}; {:.0} records per CPU second of both \
-             together\nall brokers, per second: {:.0} disk flushes, which fsynced {:.0} files; {:.1} MB \
-             appended to logs\n",
+            "CPU cores used: brokers {:.2}, load generator {load:.2}; {:.0} records per CPU second (brokers \
+             plus load generator)\nall brokers, per second: {:.0} fsync batches, {:.0} files fsynced, {:.1} \
+             MB appended to logs\n",
             brokers.cpu_seconds / seconds,
             records as f64 / (brokers.cpu_seconds + self.load_cpu_seconds),
             brokers.sync_rounds as f64 / seconds,

@@ -27,8 +27,13 @@ pub struct DiskRate {
 pub fn measure(folder: &Path) -> anyhow::Result<DiskRate> {
     let file = tempfile::tempfile_in(folder)
         .with_context(|| format!("cannot write to {} (the --disk-dir folder)", folder.display()))?;
-    let mut times =
-        time_syncs(&file).with_context(|| format!("cannot sync a file in {}", folder.display()))?;
+    let mut times = time_syncs(&file).with_context(|| {
+        format!(
+            "cannot write and fsync a test file in {} (the --disk-dir folder). Check that disk. The system \
+             reported",
+            folder.display()
+        )
+    })?;
     times.sort_unstable();
     let total: Duration = times.iter().sum();
     let at = |per_cent: usize| {

@@ -17,8 +17,8 @@ use tokio::task::JoinSet;
 /// The options of `raftline bench table`.
 #[derive(Clone, Debug, Args)]
 pub struct TableBenchArgs {
-    /// The etcd or Redis table to use. Its keys that start with `bench:` are overwritten. It is created if necessary,
-    /// and kept.
+    /// The etcd or Redis table to use, which is created if missing and kept afterwards. Keys that start with `bench:`
+    /// are overwritten.
     #[arg(long, default_value = "bench-table")]
     table: String,
     /// Create the table for Redis' protocol instead of etcd's API.
@@ -107,7 +107,7 @@ async fn open(client: &Client, args: &TableBenchArgs) -> anyhow::Result<AnyTable
     let kind = if args.redis { TableKind::Redis } else { TableKind::Etcd };
     match client.admin().create_table(&NewTable::new(&args.table).kind(kind)).await {
         Err(error) if !matches!(error.code(), Some(ErrorCode::TopicExists | ErrorCode::NotAuthorized)) => {
-            return Err(error).context("cannot create the benchmark table");
+            return Err(super::creation_error("table", error));
         }
         _ => {}
     }

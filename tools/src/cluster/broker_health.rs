@@ -72,9 +72,8 @@ impl BrokerChecks {
             },
             None => {
                 let older = format!(
-                    "this is a precaution, because the broker's version ({}) is too old to check that. \
-                     Before you stop it, make sure that `raftline cluster health` without --broker prints \
-                     `healthy`",
+                    "unknown, so assumed unsafe. The broker's version ({}) lacks this check. Stop the broker \
+                     only if `raftline cluster health` without --broker prints `healthy`",
                     status.version
                 );
                 Self { not_safe_to_stop: vec![older], problems, ..Self::default() }

@@ -162,9 +162,7 @@ async fn ask_brokers<T>(
         return Err(failures.remove(0).1.into());
     }
     for (node, error) in &failures {
-        note(&format!(
-            "warning: broker {node} is missing from the output, because the request to it failed: {error}"
-        ));
+        note(&format!("warning: broker {node} is missing from the output.\nCause: {error}"));
     }
     Ok(BrokerReplies { answers, failed: failures.into_iter().map(|(node, _)| node).collect() })
 }

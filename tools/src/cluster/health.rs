@@ -48,9 +48,9 @@ impl Health {
         }
         if sight.metadata.coordinator_node.is_none() {
             problems.push(
-                "the metadata group has no leader (controller), so topics and settings cannot be changed. Start \
-                 a majority of the brokers that vote on metadata changes. If they are already running, check \
-                 whether a storage error has taken their copy of the metadata offline"
+                "the metadata group has no leader (controller), so topics and settings cannot be changed. \
+                 Start the brokers that are down. If none is down, look below for a broker whose copy of the \
+                 metadata is offline"
                     .into(),
             );
         }
@@ -122,7 +122,7 @@ fn pending_voters(sight: &ClusterSnapshot) -> Option<String> {
     wanted.iter().any(|node| !now.contains(node)).then(|| {
         let (now, wanted) = (output::nodes(&now), output::nodes(&wanted));
         format!(
-            "the metadata group's voters are changing from brokers {now} to brokers {wanted}. Until the change \
+            "the cluster metadata's Raft voters are changing from brokers {now} to brokers {wanted}. Until the change \
              completes, keep a majority of the old voters and a majority of the new voters running"
         )
     })
@@ -133,11 +133,15 @@ fn pending_voters(sight: &ClusterSnapshot) -> Option<String> {
 fn few_voters(sight: &ClusterSnapshot) -> Option<String> {
     let (wanted, brokers) = (sight.voters_wanted(), sight.metadata.brokers.len());
     (matches!(wanted.len(), 1 | 2) && brokers >= 3).then(|| {
-        let uncordoned = sight.metadata.brokers.iter().filter(|broker| !broker.cordoned).count();
-        let remedy = if uncordoned < 3 {
-            "A cordoned broker cannot become a voter, so run `raftline cluster uncordon NODE`"
+        let cordoned = sight.metadata.brokers.iter().filter(|broker| broker.cordoned);
+        let cordoned: Vec<u32> = cordoned.map(|broker| broker.node).collect();
+        let remedy = if brokers - cordoned.len() < 3 {
+            format!(
+                "Cordoned brokers cannot become voters, so uncordon {} with `raftline cluster uncordon NODE`",
+                output::brokers(&cordoned)
+            )
         } else {
-            "To have three voters, run `raftline cluster voters 3`"
+            "To have three voters, run `raftline cluster voters 3`".to_owned()
         };
         format!(
             "the cluster has {brokers} brokers, but only {} can vote on metadata changes. If one voter \
@@ -185,19 +189,17 @@ fn of_node(status: &NodeStatus) -> Vec<String> {
     if !condition.stuck_shards.is_empty() {
         let what = match condition.stuck_shards.as_slice() {
             [shard] => format!(
-                "shard {shard} is stalled: the partitions that this broker thread serves make no progress"
+                "shard {shard} is stalled. A shard is a broker thread, and its partitions make no progress"
             ),
             shards => {
                 format!(
-                    "shards {} are stalled: the partitions that these broker threads serve make no \
-                     progress",
+                    "shards {} are stalled. Shards are broker threads, and their partitions make no progress",
                     output::nodes(shards)
                 )
             }
         };
         problems.push(format!(
-            "broker {node}: {what}. Check whether the broker's disk responds. If it does, restart the \
-             broker"
+            "broker {node}: {what}. If the broker's disk hangs, fix the disk; otherwise restart the broker"
         ));
     }
     if condition.clock_off {
@@ -223,9 +225,9 @@ fn of_node(status: &NodeStatus) -> Vec<String> {
     }
     if status.connections_refused {
         problems.push(format!(
-            "broker {node} rejected connections in the last minute because it reached its connection limit. Close \
-             idle clients. If the broker's file descriptor limit (ulimit -n) is below 16384, you can also raise \
-             that limit and restart the broker"
+            "broker {node} rejected connections in the last minute because it reached its connection limit. \
+             Close idle clients, or raise the broker option --max-connections. Its default is reduced if \
+             `ulimit -n` is below 16384"
         ));
     }
     if status.alarm_count > 0 {
@@ -307,8 +309,8 @@ fn joining(status: &NodeStatus) -> Option<String> {
         status.replicas.iter().filter(|it| it.role == "joining").map(group_name).collect();
     (!places.is_empty()).then(|| {
         format!(
-            "broker {} cannot vote in leader elections for {} until it has caught up with a leader. Until then, \
-             it does not count toward a majority of the replicas",
+            "broker {} cannot vote in leader elections for {} until it has caught up with a leader, because \
+             those replicas are new or rebuilt. They catch up automatically",
             status.node,
             abbreviate(&places)
         )
@@ -335,8 +337,8 @@ fn leaderless(sight: &ClusterSnapshot) -> Vec<String> {
             String::new()
         } else {
             format!(
-                ". The broker with the newest records must be one of them, because the witness on {} \
-                 stores no records",
+                ". The replica on {} is a witness, which stores no records, so the last in-sync replica with \
+                 records must be up too",
                 output::brokers(&witnesses)
             )
         };
@@ -344,7 +346,7 @@ fn leaderless(sight: &ClusterSnapshot) -> Vec<String> {
         let (places, replicas) = (abbreviate(&places), output::nodes(&replicas));
         format!(
             "{places} {has} no leader: a majority of brokers {replicas} has to be up, with their replicas \
-             online{witness}. If the data of those brokers is permanently lost, see `raftline partition \
+             online{witness}. If too many replicas are permanently lost, see `raftline partition \
              recover`"
         )
     };
@@ -368,9 +370,9 @@ fn out_of_sync(sight: &ClusterSnapshot) -> Vec<String> {
             format!("broker {node} is not in sync in {places}{}", backlog_suffix(backlogs.of_node(node)))
         }
         (false, places) => format!(
-            "a replica of {places} was lost with broker {node}. To rebuild it, start broker {node} with an empty \
-             data directory and --join. If that broker will not return, move its replicas to other brokers \
-             (raftline cluster drain {node})"
+            "broker {node} has lost its data, including its replicas of {places}. To rebuild them, start \
+             broker {node} with an empty data directory and --join HOST:PORT. If that broker will not \
+             return, move its replicas to other brokers (raftline cluster drain {node})"
         ),
     };
     lacking.into_iter().map(line).chain(last_copies(sight)).collect()
@@ -386,9 +388,8 @@ fn last_copies(sight: &ClusterSnapshot) -> Option<String> {
         partitions(sight).filter(|(_, it)| is_at_risk(it)).map(|(place, _)| place).collect();
     (!places.is_empty()).then(|| {
         format!(
-            "only one broker stores the new records of {}, so one more failure loses data. The other \
-             in-sync replica is a witness, which stores no records. Bring back the replica that is listed \
-             above as offline, lost or not in sync",
+            "only one broker stores the new records of {}, so one more failure loses data. A witness is in \
+             sync too, but it only votes. Bring the other replicas back in sync",
             abbreviate(&places)
         )
     })
@@ -496,13 +497,13 @@ fn uneven_leaders(sight: &ClusterSnapshot) -> Option<String> {
     let total: usize = led.values().sum();
     let (most, least) = (led.values().max()?, led.values().min()?);
     let hint = match partitions(sight).filter(|(_, partition)| partition.pinned).count() {
-        0 => "No action is needed unless this lasts: the cluster rebalances leaders once the brokers have \
-            been healthy for 30 s by default (--preferred-leader-after-ms)"
+        0 => "By default, the cluster rebalances leaders once the brokers have been healthy for 30 s. If it \
+            does not, check the broker option --preferred-leader-after-ms"
             .to_owned(),
         pinned => format!(
-            "The cluster rebalances leaders automatically, except in partitions whose leader an operator \
-             has pinned ({pinned} in this cluster). To unpin one, run `raftline partition move \
-             TOPIC/PARTITION --replicas NODE,... --unpinned`"
+            "The cluster rebalances leaders automatically, except in {pinned} partition(s) whose preferred \
+             leader an operator has chosen. To include one, run `raftline partition move TOPIC/PARTITION \
+             --unpinned --replicas NODE,...` with its current replicas"
         ),
     };
     if led.len() > 1 && total >= led.len() && *most == total {

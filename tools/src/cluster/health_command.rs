@@ -14,8 +14,8 @@ use tokio::time::{Instant, sleep, timeout_at};
 /// The options of `raftline cluster health`.
 #[derive(Clone, Debug, Args)]
 pub struct HealthArgs {
-    /// Check only this broker: whether it is live, ready and safe to stop. Being unsafe to stop does not affect the
-    /// exit code.
+    /// Check only this broker: whether it is live (responsive), ready for clients and safe to stop. A healthy broker
+    /// gives exit code 0 even if it is not safe to stop.
     #[arg(long, value_name = "NODE")]
     broker: Option<u32>,
     /// Retry until the cluster is healthy or --timeout expires.

@@ -41,7 +41,7 @@ pub async fn set_priority(common: &GlobalOptions, node: u32, priority: u32) -> a
     let follows = if priority == 0 {
         "it gives up the leadership of every partition that has another available replica"
     } else {
-        "each partition will be led by its replica with the highest priority (the default is 100)"
+        "brokers with a higher priority are preferred as partition leaders, and the default priority is 100"
     };
     print_outcome(
         common,
@@ -91,7 +91,11 @@ pub async fn replace(
             Err(refused)
                 if removal == Removal::LostWithRecords && refused.to_string().contains("--accept-loss") =>
             {
-                confirm(&format!("ALL records of {} will be lost\n", alone.join(", "))).await?;
+                let alone = alone.join(", ");
+                confirm(&format!(
+                    "ALL records of {alone} will be lost, because broker {node} had the only copy\n"
+                ))
+                .await?;
                 admin.remove_broker(broker, removal).await?;
             }
             answer => answer?,
@@ -109,8 +113,8 @@ pub async fn replace(
     };
     if no_wait {
         let said = format!(
-            "Abandoned the data directory of broker {node}. To rebuild its replicas, start broker {node} with an \
-             empty data directory. {JOIN}{rest}"
+            "The cluster will never again use the old data of broker {node}. To rebuild its replicas, start \
+             broker {node} with an empty data directory. {JOIN}{rest}"
         );
         return print_outcome(common, &json!({ "node": node, "done": false }), &said);
     }
@@ -162,7 +166,7 @@ pub async fn count_voters(common: &GlobalOptions, count: u32) -> anyhow::Result<
         common,
         &json!({ "voters": count }),
         &format!(
-            "Set the number of brokers that vote on metadata changes to {count}. This takes effect once that many \
+            "{count} broker(s) will vote on metadata changes. This takes effect once that many \
              brokers are up and not cordoned"
         ),
     )

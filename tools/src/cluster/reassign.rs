@@ -117,7 +117,7 @@ async fn until_empty(admin: &Admin, node: u32) -> anyhow::Result<()> {
             let (left, to) = (1 + leaving.count(), output::nodes(&replicas));
             let _ = writeln!(
                 io::stderr(),
-                "replicas left on broker {node}: {left}; waiting for {topic}/{partition} to be copied to brokers {to}"
+                "{left} replica(s) left on broker {node}; waiting for {topic}/{partition} to be copied to brokers {to}"
             );
         }
         tokio::time::sleep(POLL).await;
@@ -129,8 +129,8 @@ fn checked_drain_plan(metadata: &ClusterMetadata, node: u32) -> anyhow::Result<V
     ensure!(
         stuck.is_empty(),
         "nothing was moved, because too few replicas of {} are reachable. Start the brokers that are down, \
-         then retry. If broker {node}'s disk is lost, see `raftline cluster replace {node}` and `raftline \
-         partition recover`",
+         then retry. If broker {node}'s disk is lost, run `raftline partition recover` for those partitions, \
+         then `raftline cluster replace {node}`",
         abbreviate(&stuck)
     );
     Layout::of(metadata).plan_drain(node).map_err(|stuck| {

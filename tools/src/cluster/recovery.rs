@@ -53,7 +53,7 @@ impl<'s> Survivors<'s> {
         let (most, best) = *self.0.last().with_context(|| {
             format!(
                 "no usable copy of {what} is reachable. Start a broker that has a copy. If all copies are \
-                 damaged, salvage them with `raftline cluster restore`"
+                 damaged, `raftline cluster restore` can salvage their intact data into a new cluster"
             )
         })?;
         let node = to.unwrap_or(most);
@@ -63,8 +63,8 @@ impl<'s> Survivors<'s> {
         let chosen = self.0.iter().find(|(on, replica)| *on == node && is_as_good(replica));
         chosen.copied().with_context(|| {
             format!(
-                "broker {most} has the most complete copy of {what}. The copy on broker {node} is missing, \
-                 unusable or less complete, so use --to {most}"
+                "--to {node} is not allowed, because broker {most} has the most complete copy of {what}. Use \
+                 --to {most}"
             )
         })
     }
@@ -147,22 +147,22 @@ impl<'s> Loss<'s> {
         let closed = match self.closed.as_slice() {
             [] => String::new(),
             nodes => format!(
-                ". THE OFFLINE COPY ON {} MAY HOLD MORE RECORDS, and a recovery deletes it. See `raftline \
-                 cluster health` for why it is offline",
+                ". THE OFFLINE COPY ON {} MAY HOLD MORE RECORDS, and a recovery deletes it. Try to bring it \
+                 online first: see `raftline cluster health`",
                 output::brokers(nodes).to_uppercase()
             ),
         };
         match &self.survivor {
             Ok((node, ReplicaStatus { start_offset, end_offset, .. })) => format!(
-                "{place}: the copy on broker {node} is kept (offsets {start_offset} up to {end_offset}). \
-                 It is known to be complete only below offset {0}. Acknowledged records from offset {0} on \
-                 may be lost{closed}\n",
+                "{place}: the copy on broker {node} will be kept (offsets {start_offset} up to {end_offset}). \
+                 Acknowledged records from offset {} on may be lost, because that is the copy's high \
+                 watermark{closed}\n",
                 self.unsure_from().unwrap_or_default()
             ),
             Err(why) => match self.recreate_on {
                 Some(node) => format!(
-                    "{place}: ALL its records are lost, including any that its old replicas (on {}) still \
-                     hold. The partition restarts empty on broker {node}{closed}\n",
+                    "{place}: ALL its records will be lost, even any that its unreachable or unusable \
+                     replicas (on {}) still hold. The partition will restart empty on broker {node}{closed}\n",
                     output::brokers(&self.partition.replicas)
                 ),
                 None if self.has_copy => format!("{place}: {why}{closed}\n"),
@@ -226,15 +226,15 @@ pub async fn partitions(
     let sight = fresh_snapshot(common).await?;
     ensure!(
         Survivors::of(&sight, 0).has_leader(),
-        "partitions cannot be recovered while the metadata group has no leader (controller). Start more brokers, \
-         or run `raftline cluster recover` first"
+        "partitions cannot be recovered while the metadata group has no leader (controller). Start the \
+         brokers that are down. If they are permanently lost, run `raftline cluster recover` first"
     );
     let scope = Scope { only, to: args.to, may_be_empty };
     let losses = Loss::all(&sight, scope);
     ensure!(
         !losses.is_empty(),
-        "nothing to recover: only leaderless partitions need recovery. For a lost broker, \
-            run `raftline cluster replace NODE`"
+        "nothing to recover: every selected partition has a leader. For a lost broker, run `raftline cluster \
+         replace NODE`"
     );
     let orders: Vec<PlannedRecovery> = losses.iter().filter_map(Loss::plan).collect();
     let plan: String = losses.iter().map(Loss::line).collect();
@@ -242,18 +242,16 @@ pub async fn partitions(
     let without_copy = match (lacks_a_copy, may_be_empty) {
         (false, _) => "",
         (true, false) => {
-            "As a last resort, add --empty to recreate each partition that has no copy. ALL its records \
-             are then lost"
+            "As a last resort, add --empty to recreate a partition that has no copy, and lose ALL its records"
         }
         (true, true) => {
-            "No reachable broker can recreate the partition: --empty needs a broker that has no replica of \
-             it, not even a witness. Add a new broker, choose another with --to, or delete the topic"
+            "No reachable broker can recreate the partition with --empty: that needs a broker that holds no \
+             replica of it. Add a broker or change --to, or delete the topic"
         }
     };
     ensure!(!orders.is_empty(), "{}", format!("{plan}{without_copy}").trim_end());
     let plan = plan
-        + "All other replicas of a recovered partition are discarded, and later rebuilt from the recovered \
-            one.\n";
+        + "All other replicas of a recovered partition will be discarded, and later rebuilt from the recovered one.\n";
     let document =
         json!({ "partitions": losses.iter().map(Loss::json).collect::<Vec<_>>(), "done": !args.dry_run });
     if args.dry_run {
@@ -271,8 +269,8 @@ pub async fn partitions(
         tokio::time::sleep(POLL).await;
     }
     let done = format!(
-        "partitions recovered: {} of {}. Each has only one replica for now. To rebuild the others, start \
-         each lost broker with an empty data directory and --join\n",
+        "partitions recovered: {} of {}. Each has only one replica for now. To rebuild their other replicas, \
+         start each lost broker with an empty data directory and --join HOST:PORT\n",
         orders.len(),
         losses.len()
     );
@@ -346,8 +344,8 @@ pub async fn metadata(common: &GlobalOptions, args: RecoverArgs) -> anyhow::Resu
     let (node, replica) = survivors.choose(args.to.filter(|_| !survivors.has_leader()), "the metadata")?;
     if lost.is_empty() || survivors.has_leader() {
         bail!(
-            "nothing to recover: the metadata needs recovery only if most of its voters are lost, but a majority \
-             is reachable. For a lost broker, run `raftline cluster replace NODE`"
+            "nothing to recover: a majority of the brokers that store the metadata is reachable. For a lost \
+             broker, run `raftline cluster replace NODE`"
         );
     }
     let (nodes, losses): (Vec<u32>, _) =
@@ -355,9 +353,8 @@ pub async fn metadata(common: &GlobalOptions, args: RecoverArgs) -> anyhow::Resu
     let unsure = match replica.last_index.saturating_sub(replica.commit_index) {
         0 => String::new(),
         count => format!(
-            "The recovery also applies {count} metadata changes on broker {node} that may never have been \
-             committed. They may leave more partitions without a leader, or add brokers that are then \
-             treated as lost too.\n"
+            "Broker {node} also has {count} metadata changes that may never have been committed. The recovery \
+             applies them, so more partitions and brokers may be affected than are listed here.\n"
         ),
     };
     let plan = format!(
@@ -393,14 +390,15 @@ async fn fresh_snapshot(common: &GlobalOptions) -> anyhow::Result<ClusterSnapsho
 pub(super) async fn confirm(plan: &str) -> anyhow::Result<()> {
     writeln!(
         io::stderr(),
-        "{plan}Restart a lost broker only with an empty data directory. With its old data, it could \
-         acknowledge writes that the cluster later discards.\nThis cannot be undone. To continue, type \
+        "{plan}Restart a lost broker only with an empty data directory. With its old data, it could accept \
+         new records, which would then be lost.\nThis cannot be undone. To continue, type \
          `{CONFIRMATION}`:"
     )?;
     let typed = tokio::task::spawn_blocking(|| io::stdin().lines().next()).await?.transpose()?;
     ensure!(
         typed.as_deref().map(str::trim) == Some(CONFIRMATION),
-        "nothing was recovered, because the confirmation `{CONFIRMATION}` was not typed"
+        "nothing was recovered, because the answer was not `{CONFIRMATION}`. To recover, run the command \
+         again and type those words"
     );
     Ok(())
 }

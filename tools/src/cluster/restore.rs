@@ -28,8 +28,8 @@ pub(super) fn run(common: &GlobalOptions, args: &RestoreArgs) -> anyhow::Result<
     let mut lines: Vec<String> = restore.partitions.iter().map(line).collect();
     if restore.is_metadata_truncated {
         lines.push(
-            "THE METADATA IS TRUNCATED because every copy is damaged. Changes to topics, configs, schemas, users \
-             and ACLs that were recorded after the damaged point are missing"
+            "THE METADATA IS TRUNCATED because every copy is damaged. The latest changes to topics, configs, \
+             schemas, users and ACLs may be missing, so check them in the new cluster"
                 .to_owned(),
         );
     }
@@ -38,7 +38,8 @@ pub(super) fn run(common: &GlobalOptions, args: &RestoreArgs) -> anyhow::Result<
     }
     if restore.nodes.len() < 3 {
         lines.push(
-            "After more brokers have joined, add replicas with `raftline topic alter TOPIC --replication 3`. Do \
+            "The restored cluster has fewer than three brokers, so partitions have fewer than three replicas. \
+             After more brokers have joined, add replicas with `raftline topic alter TOPIC --replication 3`. Do \
              this for each topic, including __consumer_offsets and __transaction_state"
                 .to_owned(),
         );
@@ -63,8 +64,8 @@ pub(super) fn run(common: &GlobalOptions, args: &RestoreArgs) -> anyhow::Result<
                 )
             }));
             lines.push(
-                "Only if you first move a data directory to another disk: its broker then refuses to \
-                 start, and prints a token to pass with --adopt-copy-token"
+                "If you move one of these directories to another disk, its broker refuses to start on the \
+                 copy, and prints a token. Confirm the move with --adopt-copy-token TOKEN"
                     .to_owned(),
             );
             if restore.has_access_records() {
@@ -95,14 +96,14 @@ fn line(RestoredPartition { name, record, source }: &RestoredPartition) -> Strin
     };
     let cut = if *is_cut {
         format!(
-            "; TRUNCATED: the backup is unreadable from offset {} on, so any later records are missing",
+            ". TRUNCATED: the backup is unreadable from offset {} on, so any later records are missing",
             offsets.end
         )
     } else {
         String::new()
     };
     format!(
-        "{name}: the offsets from {} up to {} are restored from the copy of broker {node}; replicas: {}{cut}{}",
+        "{name}: offsets {} up to {} from broker {node}'s backup, replication factor {}{cut}{}",
         offsets.start,
         offsets.end,
         record.replicas.len(),
@@ -112,10 +113,7 @@ fn line(RestoredPartition { name, record, source }: &RestoredPartition) -> Strin
 
 fn damaged(nodes: &[NodeId]) -> String {
     let remark = |node| {
-        format!(
-            "; THE COPY OF BROKER {node} IS DAMAGED and was not used. If it had newer data, that data is \
-             missing; restore another backup of that broker if you have one"
-        )
+        format!(". THE COPY OF BROKER {node} IS DAMAGED and was not used, so any newer data in it is missing")
     };
     nodes.iter().map(remark).collect()
 }

@@ -46,8 +46,7 @@ pub(super) async fn run(common: &GlobalOptions, args: &ScaleArgs) -> anyhow::Res
         (false, true) => format!("removed {}", brokers(&removed)),
         (false, false) => {
             format!(
-                "removed {}, then rebalanced replicas onto {}, which had too \
-                few",
+                "removed {}, then rebalanced replicas onto {}, which had too few",
                 brokers(&removed),
                 brokers(&filled)
             )
@@ -104,8 +103,8 @@ async fn remove_above(admin: &Admin, count: u32) -> anyhow::Result<Vec<u32>> {
     let leaving: Vec<_> = metadata.brokers.iter().filter(|broker| broker.node > count).collect();
     anyhow::ensure!(
         leaving.len() < metadata.brokers.len(),
-        "nothing was removed: this command keeps the brokers with ids 1 to {count}, but every broker has \
-         an id above {count}. Use `raftline cluster remove NODE` instead"
+        "nothing was removed: `cluster scale {count}` removes the brokers with an id above {count}, and that \
+         would be every broker. Use `raftline cluster remove NODE` instead"
     );
     let drained = async {
         // Cordon all first, so that no replica moves to a broker that is about to leave.
@@ -122,8 +121,8 @@ async fn remove_above(admin: &Admin, count: u32) -> anyhow::Result<Vec<u32>> {
         for broker in leaving.iter().filter(|broker| !broker.cordoned) {
             if admin.set_cordoned(NodeId(broker.node), false).await.is_err() {
                 note(&format!(
-                    "scaling failed, and broker {0} may have been left cordoned (closed to new replicas). \
-                     To undo that, run `raftline cluster uncordon {0}`",
+                    "warning: broker {0} may still be cordoned (closed to new replicas) after the error \
+                     below. To undo that, run `raftline cluster uncordon {0}`",
                     broker.node
                 ));
             }

@@ -116,8 +116,8 @@ pub(super) async fn run(
     ended.map_err(|error| with_hint(error, group))?;
     Ok(closed.map_err(|_| {
         anyhow!(
-            "the group's coordinator did not answer the final offset commit within --timeout {} s. Records read \
-             since the previous commit may be read again",
+            "the group's coordinator did not answer the final offset commit within --timeout {} s. Records \
+             read since the previous commit may be read again. If this repeats, check `raftline cluster health`",
             common.timeout
         )
     })??)
@@ -212,8 +212,8 @@ struct GroupEnd {
 impl GroupEnd {
     fn new(common: &GlobalOptions, admin: Admin, group: &str, EndOffsets { missing }: EndOffsets) -> Self {
         let text = format!(
-            "this consumer has read its partitions to the end, and is waiting for the other members of group \
-             `{group}` to commit the end offsets of the remaining partitions"
+            "this consumer has read its partitions to the end. --until-end is waiting for the other members \
+             of group `{group}` to finish and commit theirs"
         );
         let others_are_late = Notice::new(common, text);
         Self { admin, group: group.to_owned(), missing, needs_check: true, asked: None, others_are_late }
@@ -263,8 +263,17 @@ impl GroupEnd {
 /// Extends the message of an offset-out-of-range error with the command that resets the group's offsets.
 fn with_hint(error: GroupConsumeError, group: &str) -> anyhow::Error {
     match error {
-        GroupConsumeError::Consume(ref error @ ConsumeError::OffsetOutOfRange { ref topic, .. }) => anyhow!(
-            "{error}. To move the group to the earliest record, run `raftline group reset {group} --topic {topic} \
+        GroupConsumeError::Consume(ConsumeError::OffsetOutOfRange {
+            topic,
+            partition,
+            asked,
+            start,
+            high_watermark,
+            ..
+        }) => anyhow!(
+            "group `{group}` cannot continue from its position, because topic `{topic}` partition \
+             {partition} has no offset {asked}: it has offsets {start} up to {high_watermark} (exclusive). \
+             To move the group to the earliest record, run `raftline group reset {group} --topic {topic} \
              --to-earliest`"
         ),
         other => other.into(),

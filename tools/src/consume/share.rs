@@ -20,8 +20,8 @@ use tokio::time::{Instant, sleep, timeout};
 /// The options of `raftline consume` for share groups.
 #[derive(Debug, Args)]
 pub(super) struct ShareArgs {
-    /// Join this share group: each record goes to one member, which accepts it after printing it. The group's configs
-    /// decide where a new group starts (by default at the end) and its isolation level.
+    /// Join this share group: each record goes to one member, which acknowledges it after printing it. A new group
+    /// starts at the end by default. The start and the isolation level are group configs (see `raftline share alter`).
     #[arg(long, value_name = "GROUP", conflicts_with_all = ["group", "partition", "regex", "from", "last", "until", "isolation"])]
     pub(super) share: Option<String>,
     /// With --share: release each record for another delivery, instead of accepting it.
@@ -101,8 +101,10 @@ async fn print_all(
                     Err(error @ AcknowledgeError::Refused(_)) => return Err(error.into()),
                     Err(error) if !std::mem::replace(&mut has_warned, true) => {
                         note(&format!(
-        "warning: some printed records may be delivered again, because the broker did not confirm this \
-         consumer's acknowledgements. No action is needed if duplicates are harmless.\nCause: {}", cause(&error)));
+                            "warning: some printed records may be delivered again, because the broker did \
+                             not confirm this consumer's acknowledgements.\nCause: {}",
+                            cause(&error)
+                        ));
                     }
                     Ok(()) | Err(_) => {}
                 }

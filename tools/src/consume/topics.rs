@@ -18,8 +18,8 @@ pub(super) struct TopicsArgs {
     /// Topics to read. Use `-f '%t %s\n'` to show each record's topic.
     #[arg(required = true, value_name = "TOPIC")]
     names: Vec<String>,
-    /// Treat the topics as regular expressions that match whole names, excluding `__` topics. Topics created
-    /// later are read too.
+    /// Treat the topics as regular expressions that match whole names. Skips internal topics (names starting with
+    /// `__`). Topics created later are read too.
     #[arg(long, short)]
     pub(super) regex: bool,
     /// Only this partition. May be repeated [default: all].

@@ -148,7 +148,8 @@ impl Report {
             },
         );
         text += &format!(
-            "  the longest pause that a producer saw: {:.0} ms on the killed leader's partitions, {:.0} ms elsewhere\n",
+            "  the longest pause between acknowledgements: {:.0} ms on partitions that the killed broker led, \
+             {:.0} ms elsewhere\n",
             self.pause_ms, self.pause_others_ms
         );
         let same = if self.replicas_identical {

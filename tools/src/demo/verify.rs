@@ -138,14 +138,9 @@ pub fn compare(history: &PartitionHistory, found: &[ReadBack], lines: &[Bytes], 
                 findings.unexpected += 1;
                 findings.example(|| {
                     format!(
-                        "line {line} is unexpected: it was read back at offset {offset}, although the \
-                         producer had reported it as not stored (\"{}\")",
-                        why.split(
-                            ". \
-                         "
-                        )
-                        .next()
-                        .unwrap_or_default()
+                        "line {line} is unexpected: the producer reported it as not stored, but it was read \
+                         back at offset {offset}. The producer's error was: {}",
+                        why.split(". ").next().unwrap_or_default()
                     )
                 });
             }

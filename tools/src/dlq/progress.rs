@@ -66,8 +66,8 @@ impl RedriveProgress {
             let next = std::str::from_utf8(&value).ok().and_then(|text| text.parse().ok());
             let malformed = || {
                 format!(
-                    "{}. Its record at offset {} was not written by `dlq redrive`. Stop other producers \
-                     from writing to that topic, and please report a bug if there are none",
+                    "{}. Its record at offset {} was not written by `dlq redrive`. To continue, delete that \
+                     topic. `dlq redrive` then forgets its progress, and may resend records",
                     unreadable(),
                     record.offset
                 )

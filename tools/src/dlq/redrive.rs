@@ -27,7 +27,8 @@ pub struct RedriveArgs {
     /// Stop after this many records.
     #[arg(long, short = 'n', value_name = "COUNT")]
     number: Option<u64>,
-    /// Skip a dead-letter record whose original is missing, instead of stopping at it. Later redrives skip it too.
+    /// Skip dead-letter records that cannot be resent, instead of stopping: for example, one that only points to a
+    /// record that has since been deleted. Later redrives skip them too.
     #[arg(long)]
     skip_missing: bool,
     /// Show what would be redriven, and change nothing.
@@ -194,7 +195,8 @@ impl Redrive<'_> {
         let content = if letter::has_copy(&letter) { Some(letter) } else { originals.remove(&origin) };
         let gone = || {
             format!(
-                "it holds no copy of the original record, and the original at {origin} is no longer in the log"
+                "it only points to offset {} of {}, and that original record is no longer in the log",
+                origin.offset, origin.partition
             )
         };
         content.map(|content| origin.record(content)).ok_or_else(gone)
@@ -275,7 +277,8 @@ impl Totals {
             );
         }
         if lines.is_empty() {
-            lines.push(format!("No records were redriven from {}", args.topic));
+            let why = if args.number == Some(0) { "" } else { ", because none are waiting" };
+            lines.push(format!("No records were redriven from {}{why}", args.topic));
         }
         let topics: Vec<_> = self
             .records

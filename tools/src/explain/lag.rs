@@ -86,8 +86,8 @@ pub(super) async fn explain(
     let (mut cause, mut why) = cause(&before, &after, &paces, seconds);
     if has_only_markers && cause == "none" {
         why =
-            "the group is keeping up. Its reported lag consists only of transaction markers, which take up \
-             offsets but are not records"
+            "the group is keeping up. That lag counts only transaction markers, which take up offsets but are \
+             never delivered"
                 .to_owned();
     }
     for pace in paces.iter().filter(|it| it.is_behind).take(PARTITIONS_SHOWN) {
@@ -214,7 +214,8 @@ fn cause(
         Some((partition, None)) => (
             "unassigned",
             format!(
-                "no member reads {partition}, though the group has a committed offset for that partition"
+                "no member reads {partition}, though the group has a committed offset for that partition. \
+                 Check that the consumers still subscribe to its topic"
             ),
         ),
         Some((partition, Some(member))) => (

@@ -64,7 +64,7 @@ pub(super) async fn explain(
         .map(|(name, label)| milliseconds(it.mean(name, label)));
         format!(
             "broker {node} averages: produce to commit {commit}; produce to first consumer fetch \
-             {fetched}; fsync {sync}; one pass over queued requests {turn}; round trip to other brokers \
+             {fetched}; fsync {sync}; event loop iteration {turn}; round trip to other brokers \
              {trip}"
         )
     });
@@ -77,9 +77,8 @@ pub(super) async fn explain(
             "no-traffic",
             format!(
                 "The latency of {topic} is unknown, because no write to it was measured in {} s. Run the \
-                 command again while producers are writing. If they were writing, raise the broker option \
-                 --metrics-series-max, which limits how many topics are measured. To time one test record, \
-                 run `raftline trace produce SCRATCH_TOPIC`",
+                 command again while producers are writing. If it still measures none, the topic may be \
+                 beyond the broker's limit on topics with metrics (--metrics-series-max)",
                 window.as_secs()
             ),
         ),
@@ -93,7 +92,7 @@ pub(super) async fn explain(
             (
                 cause,
                 format!(
-                    "A batch of {topic} takes {} to commit on broker {leader}, the slowest of the topic's \
+                    "A write to topic {topic} takes {} to commit on broker {leader}, the slowest of the topic's \
                      leaders: {why}",
                     milliseconds(took)
                 ),
@@ -140,36 +139,36 @@ fn cause(
         (
             "quota",
             format!(
-                "quotas throttle that broker's clients, which delays their requests. The delays of all its \
-                 clients, on any topic, add up to {throttled:.1} s per second. See `raftline quota list`"
+                "quotas throttle that broker's clients, which may include this topic's producers. Each \
+                 second, all its clients together are held back for {throttled:.1} s. See `raftline quota list`"
             ),
         )
     } else if busy > BUSY_SHARE_MIN {
         (
             "busy",
             format!(
-                "a thread that processes partitions on {threads} is busy {:.0} % of the time, so batches \
-                 are queued",
+                "a thread that processes partitions on {threads} is busy {:.0} % of the time, so writes are \
+                 queued. Spread the load over more partitions or brokers",
                 busy.min(1.0) * 100.0
             ),
         )
     } else if sync.max(trip) < took * CAUSE_SHARE_MIN {
         (
             "unknown",
-            "fsync, network and thread load do not explain the delay. To see where one record waits, run \
+            "fsync, network and CPU load do not explain the delay. To see where one record waits, run \
              `raftline trace produce SCRATCH_TOPIC`. That command writes a real record, so use a scratch topic"
                 .to_owned(),
         )
     } else if sync >= trip {
         (
             "disk",
-            format!("the batch mostly waits for disks; an fsync takes {} on {disks}", milliseconds(sync)),
+            format!("the write mostly waits for disks. An fsync takes {} on {disks}", milliseconds(sync)),
         )
     } else {
         (
             "network",
             format!(
-                "the batch mostly waits for the network; a round trip to {far} takes {}",
+                "the write mostly waits for the network. A round trip to {far} takes {}",
                 milliseconds(trip)
             ),
         )

@@ -113,7 +113,8 @@ impl PartitionView<'_> {
     fn problem(&self, node: u32) -> Option<String> {
         if !self.sight.nodes.contains_key(&node) {
             return Some(format!(
-                "broker {node}'s replica was lost with its data directory and has not been rebuilt"
+                "broker {node}'s replica was lost with its data directory and has not been rebuilt (to \
+                 rebuild it, start that broker with an empty data directory and --join HOST:PORT)"
             ));
         }
         let Some(status) = self.status(node) else { return Some(format!("broker {node} is down")) };
@@ -129,8 +130,8 @@ impl PartitionView<'_> {
         let committed = self.replicas().map(|it| it.commit_index).max().unwrap_or(0);
         let is_in_sync = self.info.leader_node.is_some() && self.info.in_sync.contains(&node);
         let but = match &*own.role {
-            "voteless" | "joining" => "its replica is new or has lost its Raft state, so it cannot vote in \
-                elections until it has caught up with a leader, which it does automatically"
+            "voteless" | "joining" => "its replica is new or rebuilt, and cannot vote in elections until it \
+             has caught up with a leader"
                 .to_owned(),
             _ if !own.failure.is_empty() => {
                 return Some(format!(
@@ -139,8 +140,8 @@ impl PartitionView<'_> {
                     gist(&own.failure)
                 ));
             }
-            "stuck" | "busy" => "its replica hangs (check that broker's disk, and restart the broker if \
-                the disk responds)"
+            "stuck" | "busy" => "its replica does not respond (if that broker's disk hangs, fix the disk; \
+             otherwise restart the broker)"
                 .to_owned(),
             _ if is_full(status) => "its disk is full".to_owned(),
             _ if is_in_sync => return None,

@@ -127,8 +127,8 @@ const ALERTS: &[Alert] = &[
             raftline_disk_size_bytes{JOB}",
         minutes: 10,
         severity: WARNING,
-        summary: "{{ $labels.instance }} is low on disk space: less than 10% of the disk remains before \
-            the broker rejects produce requests.",
+        summary: "{{ $labels.instance }} is low on disk space: it will reject produce requests before another \
+            10% of its disk is used.",
         remedy: "Lower `retention.bytes` or `retention.ms` of large topics with `raftline topic \
             alter`, enlarge the disk, or add a broker.",
     },
@@ -159,9 +159,9 @@ const ALERTS: &[Alert] = &[
         minutes: 10,
         severity: WARNING,
         summary: "{{ $labels.instance }} has reached the connection limit of its {{ $labels.door }} API.",
-        remedy: "Find the client that leaves connections open, and limit it with \
-            `--max-connections-per-address`. If the broker's file descriptor limit (`ulimit -n`) is below \
-            16384, raise it, which also raises the default connection limits.",
+        remedy: "Look for clients that leave connections open, and limit each client address with \
+            `--max-connections-per-address`. Otherwise raise `--max-connections`, whose default is reduced if \
+            `ulimit -n` is below 16384.",
     },
     Alert {
         name: "CertificateExpiring",
@@ -169,8 +169,9 @@ const ALERTS: &[Alert] = &[
         minutes: 10,
         severity: WARNING,
         summary: "The {{ $labels.file }} certificate of {{ $labels.instance }} expires within 14 days.",
-        remedy: "The alert names the certificate file by its role: server, peer, ca or client-ca. Replace \
-            that file. The broker reloads it within 2 s, without a restart. `raftline cluster health` warns \
+        remedy: "Replace the file that the `file` label names: server is `--tls-cert`, peer is \
+            `--peer-tls-cert`, ca is `--tls-ca`, and client-ca is `--tls-client-ca`. The broker reloads it \
+            within 2 s, without a restart. `raftline cluster health` warns \
             if the new certificate cannot be used.",
     },
     Alert {
@@ -180,8 +181,9 @@ const ALERTS: &[Alert] = &[
         severity: WARNING,
         summary: "The clock of {{ $labels.instance }} jumped or differs from the other brokers' clocks, so \
              time-based retention is paused.",
-        remedy: "Correct the broker's clock. Retention resumes when at least three brokers' clocks agree. In \
-            a smaller cluster, confirm the corrected time with `raftline cluster trust-clock NODE`.",
+        remedy: "Correct the broker's clock. With three or more brokers, time-based retention then resumes \
+            automatically. In a smaller cluster, also confirm the corrected time with `raftline cluster \
+            trust-clock NODE`.",
     },
     Alert {
         name: "GroupAbandoned",
@@ -199,10 +201,10 @@ const ALERTS: &[Alert] = &[
         severity: WARNING,
         summary: "Share group {{ $labels.group }} has not finished processing a record that is over an hour old.",
         remedy: "Run `raftline share describe GROUP`. If the group has no members, or its backlog grows, \
-            start more consumers before retention deletes the records. A partition also stalls once \
-            `share.partition.max.record.locks` of its records are unacknowledged or waiting for a delayed \
-            delivery; raise that limit with `raftline share alter`. Raise the alert's threshold if delays \
-            of over an hour are intended.",
+            start more consumers before retention deletes the records. If a partition has as many unfinished \
+            records as the group config `share.partition.max.record.locks` allows, raise that limit with \
+            `raftline share alter`. If the group delays records for over an hour on purpose, raise the \
+            alert's threshold.",
     },
     Alert {
         name: "DeadLettersStuck",
@@ -211,12 +213,10 @@ const ALERTS: &[Alert] = &[
         severity: WARNING,
         summary: "Share group {{ $labels.group }} has {{ $value }} records waiting to be written to its \
                   dead-letter topic.",
-        remedy: "Run `raftline share configs GROUP` to find the dead-letter topic. Check that it exists \
-            (`raftline share alter GROUP --create-dlq` creates it), has a leader, and has \
-            `errors.deadletterqueue.group.enable=true`. The write error is in the log of the broker that \
-            leads the consumed partition. Keep a consumer running, because the writes resume after a \
-            leader change only on a fetch. Delivery stalls once `share.partition.max.record.locks` records \
-            are waiting.",
+        remedy: "The dead-letter topic (see `raftline share configs GROUP`) must exist, have a leader, and \
+            have `errors.deadletterqueue.group.enable=true`. To create it, run `raftline share alter GROUP \
+            --create-dlq`. The brokers log why a write failed. Keep one of the group's consumers running, or \
+            the writes may not resume. If too many records wait, the group stops delivering.",
     },
     Alert {
         name: "LastStableOffsetStuck",
@@ -225,11 +225,11 @@ const ALERTS: &[Alert] = &[
         severity: CRITICAL,
         summary: "A transaction on {{ $labels.instance }} has been open for longer than the maximum transaction \
             timeout, so `read_committed` consumers cannot read past it.",
-        remedy: "The metric `raftline_topic_oldest_transaction_age_seconds` names the topic. Check with \
-            `raftline cluster health` that every partition of `__transaction_state` has a leader; transactions \
-            cannot end without one. Then run `raftline transaction find-hanging`, and the abort commands that \
-            it prints. If it prints none, find the transaction with `raftline transaction list --state \
-            Ongoing`, and run `raftline transaction abort ID`.",
+        remedy: "Check with `raftline cluster health` that every partition of `__transaction_state` has a \
+            leader; transactions cannot end without one. Then run `raftline transaction find-hanging`, and \
+            the abort commands that it prints. If it prints none, find the transaction with `raftline \
+            transaction list --state Ongoing`, and run `raftline transaction abort ID`. To find the affected \
+            topic, query `raftline_topic_oldest_transaction_age_seconds`.",
     },
     Alert {
         name: "AuditStalled",
@@ -237,9 +237,9 @@ const ALERTS: &[Alert] = &[
         minutes: 5,
         severity: WARNING,
         summary: "{{ $labels.instance }} cannot write to the audit log.",
-        remedy: "Run `raftline cluster health` to see why the topic `__audit` has no leader, and start the \
-            brokers that are down. Save this broker's log output: the waiting audit events are also logged \
-            there, and no other copy survives if the broker stops.",
+        remedy: "The topic `__audit` probably has no leader. Run `raftline cluster health`, and start the \
+            brokers that are down. Save this broker's log output: if the broker stops, that is the only copy \
+            of the audit events that it could not write.",
     },
     Alert {
         name: "Alarm",

@@ -88,14 +88,12 @@ const ROWS: [(&str, (usize, usize), &[Panel]); 4] = [
             ("Consumer lag, in records", "short", Sum("raftline_group_lag_records", "group")),
             ("Requests", "reqps", Rate("raftline_request_duration_seconds_count", "door, work")),
             (
-                "Rejected produce, fetch and delete requests, by \
-                reason",
+                "Rejected produce, fetch and delete requests, by reason",
                 "reqps",
                 Rate("raftline_partition_refusals_total", "reason"),
             ),
             (
-                "Request latency, p99 (includes fetches waiting for \
-                records)",
+                "Request latency, p99 (includes fetches waiting for records)",
                 "s",
                 P99("raftline_request_duration_seconds", "work"),
             ),
@@ -106,8 +104,7 @@ const ROWS: [(&str, (usize, usize), &[Panel]); 4] = [
                 P99("raftline_topic_commit_latency_seconds", "topic"),
             ),
             (
-                "Latency from produce to first consumer fetch, \
-                p99",
+                "Latency from produce to first consumer fetch, p99",
                 "s",
                 P99("raftline_topic_end_to_end_latency_seconds", "topic"),
             ),
@@ -122,7 +119,11 @@ const ROWS: [(&str, (usize, usize), &[Panel]); 4] = [
         &[
             ("Partitions led", "short", Sum("raftline_partitions_led", "instance")),
             ("Elections", "ops", Rate("raftline_elections_total", "instance")),
-            ("Replication lag, in batches", "short", Sum("raftline_peer_lag_entries", "peer")),
+            (
+                "Follower lag behind leaders, in record batches",
+                "short",
+                Sum("raftline_peer_lag_entries", "peer"),
+            ),
             ("Broker round trip, p99", "s", P99("raftline_peer_round_trip_seconds", "peer")),
         ],
     ),
@@ -132,8 +133,7 @@ const ROWS: [(&str, (usize, usize), &[Panel]); 4] = [
         &[
             ("Disk free", "bytes", Sum("raftline_disk_free_bytes", "instance")),
             (
-                "Bytes written to partition logs per \
-                second",
+                "Bytes written to partition logs per second",
                 "Bps",
                 Rate("raftline_log_appended_bytes_total", "instance"),
             ),
@@ -147,11 +147,7 @@ const ROWS: [(&str, (usize, usize), &[Panel]); 4] = [
             ("Memory by purpose", "bytes", Max("raftline_memory_budget_used_bytes", "budget")),
             ("CPU cores in use", "short", Rate("process_cpu_seconds_total", "instance")),
             ("Resident memory", "bytes", Sum("process_resident_memory_bytes", "instance")),
-            (
-                "Time per pass over queued requests, p99",
-                "s",
-                P99("raftline_shard_turn_duration_seconds", "instance"),
-            ),
+            ("Event loop iteration time, p99", "s", P99("raftline_shard_turn_duration_seconds", "instance")),
         ],
     ),
 ];

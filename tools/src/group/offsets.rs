@@ -92,7 +92,8 @@ pub(super) async fn reset(common: &GlobalOptions, admin: &Admin, args: ResetArgs
     }
     ensure!(
         !resets.is_empty(),
-        "group `{group}` has no offsets in the selected partitions: see `raftline group describe {group}`"
+        "group `{group}` has no offsets in the selected partitions{}: see `raftline group describe {group}`",
+        if to.shift_by.is_some() { ", so --shift-by has nothing to shift" } else { "" }
     );
     change.commit(common, admin, &resets).await
 }

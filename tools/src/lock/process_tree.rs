@@ -59,7 +59,8 @@ impl ProcessTree {
             && timeout(KILL_TIMEOUT, self.wait_until_empty(&[Signal::KILL])).await.is_err()
         {
             crate::output::note(
-                "warning: some of the command's processes could not be killed, and still run",
+                "warning: some of the command's processes could not be killed, and may keep running without \
+                 the lock. Find them with `ps`, and stop them",
             );
         }
     }

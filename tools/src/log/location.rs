@@ -144,8 +144,8 @@ pub fn data_dir_damage(path: &Path) -> anyhow::Result<Option<(PathBuf, String)>>
     let checked = check_promised(&ReadOnlyDisk, &data_dir, &promised, CopyPolicy::Adopted);
     let of_journal = |file: &PathBuf| {
         format!(
-            "the journal file {} is corrupt. It holds the broker's latest writes, so \
-             partition logs may be missing their last entries",
+            "the file {} is corrupt. It is the broker's write-ahead log, so partition logs may be missing \
+             their last entries",
             file.display()
         )
     };
@@ -190,8 +190,8 @@ fn of_group(path: &Path) -> anyhow::Result<LogLocation> {
         }
     }
     bail!(
-        "{} has segment files, but no segment file has a readable header. Check that you may read the \
-         files. If you may, they are corrupt: use another replica's copy",
+        "{} has segment files, but no segment file has a readable header. Check the file permissions. If \
+         those are correct, the files are corrupt, so use another replica's copy",
         path.display()
     )
 }

@@ -39,14 +39,11 @@ impl LogCheck {
             (Some(damage), _, _) => format!("DAMAGED: {damage}"),
             (None, true, 0) => "ok".into(),
             (None, true, bytes) => format!(
-                "ok, but an interrupted write left a torn tail of {bytes} bytes, which the broker truncates at \
-                 its next start"
+                "ok, but an interrupted write left {bytes} bytes that were never fsynced. The broker removes \
+                 them at its next start"
             ),
             (None, false, 0) => {
-                format!(
-                    "ok as far as it goes. The stored entries are intact, but whether entries are missing at the \
-                     end is unknown, because {NO_STATE_FILE}"
-                )
+                format!("ok, but entries missing at the end cannot be detected, because {NO_STATE_FILE}")
             }
             (None, false, bytes) => {
                 format!(
@@ -59,8 +56,8 @@ impl LogCheck {
 }
 
 /// The message that explains why a log's fsynced length is unknown, and what that means for the check.
-pub(super) const NO_STATE_FILE: &str = "the broker's state file was not found. For a full check, run the \
-    command on the broker's complete data directory";
+pub(super) const NO_STATE_FILE: &str = "the file in which the broker records each log's length was not \
+    found. For a full check, run the command on the broker's complete data directory";
 
 /// Checks one log. Its entries must be intact and consecutive, and each batch must have a valid checksum, counts and
 /// records.

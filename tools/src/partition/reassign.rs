@@ -23,11 +23,12 @@ pub struct MoveArgs {
     /// Target brokers, preferred leader first, for example 4,1,2.
     #[arg(long, value_name = "NODE,...", value_delimiter = ',', required_unless_present = "cancel")]
     replicas: Vec<u32>,
-    /// Add a witness: a broker that votes, but stores no records and never leads. That broker must never have held a
-    /// full replica of this partition, and cannot hold one later.
+    /// Add this broker as a witness, which votes but stores no records and never leads. A broker cannot switch between
+    /// being a witness and a normal replica of the same partition.
     #[arg(long, value_name = "NODE", conflicts_with = "cancel")]
     witness: Option<u32>,
-    /// Let the cluster choose the preferred leader for balance. By default, the first replica stays preferred.
+    /// Let the cluster change the preferred leader to spread leaders evenly [default: the first broker in --replicas
+    /// stays the preferred leader].
     #[arg(long, conflicts_with = "cancel")]
     unpinned: bool,
     /// Cancel the move in progress.
@@ -63,11 +64,9 @@ pub(super) async fn run(common: &GlobalOptions, admin: &Admin, args: &MoveArgs) 
                     .of_partitions([&info]),
             );
             let adding = if info.adding.is_empty() { &info.awaited } else { &info.adding };
-            let (adding, removing) = (output::nodes(adding), output::nodes(&info.removing));
-            let _ = writeln!(
-                io::stderr(),
-                "{topic}/{partition}: brokers being added: {adding}, being removed: {removing}{backlog}"
-            );
+            let (adding, removing) = (output::brokers(adding), output::brokers(&info.removing));
+            let _ =
+                writeln!(io::stderr(), "{topic}/{partition}: adding {adding}, removing {removing}{backlog}");
         }
         tokio::time::sleep(POLL).await;
         info = lookup(admin, &args.partition).await?;
@@ -87,9 +86,9 @@ pub(super) async fn run(common: &GlobalOptions, admin: &Admin, args: &MoveArgs) 
             print(&format!("the replicas of {topic}/{partition} are on {} now\n", output::nodes(&wanted)))?;
         }
         OutputFormat::Text => print(&format!(
-            "Moving the replicas of {topic}/{partition} to {}: follow the progress with \
-                `raftline partition change {topic}/{partition} {change}`\n",
-            output::nodes(&wanted)
+            "Moving the replicas of {topic}/{partition} to {} (change id {change}). To see the progress, run \
+             `raftline partition change {topic}/{partition} {change}`\n",
+            output::brokers(&wanted)
         ))?,
     }
     Ok(())
@@ -112,9 +111,8 @@ pub(crate) fn check_destination(topic: &str, partition: &PartitionInfo, asked: &
     let is_there = aim.iter().collect::<BTreeSet<_>>() == asked.iter().collect();
     anyhow::ensure!(
         is_there || is_moving(partition),
-        "the move of {topic}/{} was cancelled, and its replicas are on {}. Unless another operator \
-         cancelled it, the cluster did so to rebuild a damaged replica. Once `raftline cluster health` \
-         prints `healthy`, it is safe to run the command again",
+        "the move of {topic}/{} was cancelled, by an operator or to rebuild a damaged replica. Its replicas \
+         are on {}. Run the command again once `raftline cluster health` prints `healthy`",
         partition.partition,
         output::brokers(&aim)
     );
@@ -141,8 +139,8 @@ pub(super) async fn outcome(
     let last = info.change;
     anyhow::ensure!(
         (1..=last).contains(&id),
-        "{topic}/{partition} has no change {id}. Its replica set was changed {last} times, and these changes are \
-         numbered from 1"
+        "{topic}/{partition} has no change with id {id}. Use the id that `partition move` printed. The latest \
+         id is {last}"
     );
     let outcome = match (id < last, has_arrived(&info)) {
         (true, _) => "superseded",
@@ -157,14 +155,10 @@ pub(super) async fn outcome(
             let target = if has_arrived(&info) {
                 String::new()
             } else {
-                format!(
-                    "; target replicas: \
-    {}",
-                    output::nodes(&destination(&info))
-                )
+                format!("; target replicas: {}", output::nodes(&destination(&info)))
             };
             print(&format!(
-                "replica change {id} of {topic}/{partition} is {outcome}; current replicas: {}{target}\n",
+                "the move of {topic}/{partition} with change id {id} is {outcome}; current replicas: {}{target}\n",
                 output::nodes(&info.replicas)
             ))
         }

@@ -34,10 +34,10 @@ impl StalledMoves {
             (self.0.entry(info.group).or_insert_with(Instant::now), format!("{topic}/{}", info.partition));
         anyhow::ensure!(
             since.elapsed() < REPAIR_WAIT,
-            "the move of {name} is stalled: the partition has no leader, and its replica on broker {node} \
-             is offline. The old replicas on {} are not deleted. Automatic repair has not succeeded so \
-             far. If `raftline cluster health` still lists the replica as offline, run `raftline partition \
-             recover {name}`.\nThe replica went offline because: {failure}",
+            "the move of {name} is stalled: the partition has no leader, and its replica on broker {node} is \
+             offline. The old replicas on {} still exist, but cannot elect a leader. If `raftline cluster \
+             health` still lists the replica on broker {node} as offline, run `raftline partition recover \
+             {name}`.\nThe replica went offline because: {failure}",
             output::brokers(&info.removing)
         );
         Ok(())

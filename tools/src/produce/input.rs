@@ -21,7 +21,8 @@ pub(super) struct InputArgs {
     /// Record delimiter: any text, with \n \r \t \0 \\ and \xHH as in C.
     #[arg(long, short = 'D', value_name = "TEXT", default_value = r"\n", value_parser = parse_delimiter, allow_hyphen_values = true)]
     delimiter: Bytes,
-    /// Treat the input as bytes: keep a byte order mark, and do not check the encoding or the line endings.
+    /// Treat the input as raw bytes: keep a byte order mark, and do not check the text encoding or line endings. The
+    /// input is still split at --delimiter.
     #[arg(long, conflicts_with_all = ["json", "schema"])]
     binary: bool,
     #[arg(long, value_name = "TEXT", value_parser = Template::parse, conflicts_with_all = ["files", "delimiter"], help = template::HELP)]
@@ -74,7 +75,7 @@ impl InputArgs {
         let read = move || lines.try_for_each(|line| sender.blocking_send(line));
         std::thread::Builder::new().name("lines".into()).spawn(read).context(
             "cannot start a thread to read the input. Check the free memory and the process limit (ulimit \
-             -u)",
+             -u). The system reported",
         )?;
         Ok(receiver)
     }

@@ -101,7 +101,10 @@ impl<'a> JsonRecord<'a> {
     }
 
     fn finish(self, known: &str) -> anyhow::Result<()> {
-        self.0.keys().next().map_or(Ok(()), |name| Err(anyhow!("unknown field `{name}`: expected {known}")))
+        self.0
+            .keys()
+            .next()
+            .map_or(Ok(()), |name| Err(anyhow!("unknown field `{name}`: the allowed fields are {known}")))
     }
 }
 
@@ -144,10 +147,7 @@ fn headers(written: &str) -> anyhow::Result<Vec<Header>> {
     };
     serde_json::from_str::<Vec<_>>(written)
         .ok()
-        .context(
-            "the headers have an unsupported \
-        form",
-        )?
+        .context("the headers have an unsupported form")?
         .into_iter()
         .map(header)
         .collect()

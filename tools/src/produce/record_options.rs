@@ -42,8 +42,8 @@ pub(super) struct RecordArgs {
     /// Timestamp for lines that have none: 2026-11-22T08:30+01:00, '2 hours ago' [default: the send time].
     #[arg(long, value_name = "TIME", value_parser = time::parse_flag, allow_hyphen_values = true)]
     timestamp: Option<i64>,
-    /// Delay each record's delivery by this time, such as 30s or 2h; a plain number is seconds. The delay applies only
-    /// to share groups with the config raftline.due.header=raftline-due.
+    /// Delay each record's delivery to share groups, such as by 30s or 2h. Other consumers get the record at once.
+    /// Enable delays first with `raftline share alter GROUP -c raftline.due.header=raftline-due`.
     #[arg(long, value_name = "DURATION", value_parser = crate::units::seconds)]
     delay: Option<f64>,
 }
@@ -75,8 +75,7 @@ impl RecordArgs {
             ),
             MICROSECONDS_FROM.. => (
                 "is far in the future".to_owned(),
-                "If it is in microseconds or nanoseconds, convert \
-    it to milliseconds",
+                "If it is in microseconds or nanoseconds, convert it to milliseconds",
             ),
             _ => return None,
         };

@@ -149,13 +149,10 @@ fn read_default(value: &Value, schema: &Schema, types: &Types<'_>) -> anyhow::Re
     match resolve(schema, types)? {
         Schema::Decimal(_) => Ok(AvroValue::Decimal(bytes(value)?.into())),
         Schema::Union(union) => {
-            let first = union.variants().first().ok_or_else(|| {
-                InvalidSchema(
-                    "it has a union without any \
-                types"
-                        .to_owned(),
-                )
-            })?;
+            let first = union
+                .variants()
+                .first()
+                .ok_or_else(|| InvalidSchema("it has a union without any types".to_owned()))?;
             match read_default(value, first, types) {
                 Ok(value) => Ok(AvroValue::Union(0, Box::new(value))),
                 // Since Avro 1.12, the default may have any of the union's types.
@@ -202,7 +199,7 @@ fn bytes(value: &Value) -> anyhow::Result<Vec<u8>> {
     })?;
     let byte = |one: char| {
         u8::try_from(one).ok().with_context(|| {
-            format!("`{one}` is not a byte. Write Avro bytes as characters from \\u0000 to \\u00ff")
+            format!("`{one}` is not allowed in Avro bytes. Write each byte as one character from \\u0000 to \\u00ff")
         })
     };
     text.chars().map(byte).collect()

@@ -36,7 +36,7 @@ impl<'b> LimitCheck<'b> {
             bail!("the record's values are nested more than {DEPTH_MAX} levels deep");
         }
         self.values_left = self.values_left.checked_sub(1).context(
-            "the data is probably corrupt. It claims too many values for its size, and decoding it could \
+            "the data is probably corrupt. It declares far more items than it has bytes, so decoding it could \
              exhaust the memory",
         )?;
         match resolve(schema, types)? {
@@ -60,8 +60,8 @@ impl<'b> LimitCheck<'b> {
             Schema::Union(union) => {
                 let at = usize::try_from(self.number()?)?;
                 let variant = union.variants().get(at).context(
-                    "the data is corrupt or was written with another schema (it selects a type that the \
-                     union lacks)",
+                    "the data is corrupt or was written with another schema (a union field has a type that \
+                     this schema does not list)",
                 )?;
                 self.value(variant, types, depth + 1)?;
             }

@@ -47,9 +47,9 @@ impl Codec {
     pub async fn of_subject(admin: &Admin, subject: &str, message: Option<&str>) -> anyhow::Result<Self> {
         if subject.starts_with(":.") && !subject.starts_with(":.:") {
             bail!(
-                "subject {subject} is in a non-default schema context, which has its own schema ids. Consumers \
-                 would look up the id in the default context and get the wrong schema. Use a subject in the \
-                 default context"
+                "--schema cannot use subject {subject}, because it is in a non-default schema context (a \
+                 separate namespace of schema ids), and consumers would get the wrong schema. Use a subject \
+                 without a `:.CONTEXT:` prefix"
             );
         }
         let found = admin.schema(&SchemaName::Latest(subject.to_owned())).await?;
@@ -151,12 +151,11 @@ impl Codec {
             Kind::Json(_) => data.to_vec(),
             Kind::Protobuf { file, .. } => {
                 let (place, data) = framing::message(data).context(
-                    "the record's Protobuf message index, which follows the schema id and selects the \
-                         message type, is missing or invalid",
+                    "the record does not say which Protobuf message type it holds (its message index is \
+                     missing or invalid)",
                 )?;
-                let kind = framing::message_at(file, &place).context(
-                    "the record's Protobuf message index names a message type that the schema does not have",
-                )?;
+                let kind = framing::message_at(file, &place)
+                    .context("the record refers to a Protobuf message type that the schema does not have")?;
                 serde_json::to_vec(&DynamicMessage::decode(kind, data)?)?
             }
         })

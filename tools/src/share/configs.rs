@@ -72,8 +72,9 @@ pub(super) async fn alter(common: &GlobalOptions, admin: &Admin, args: ShareAlte
             created = Some(topic);
         } else {
             note(&format!(
-                "warning: topic {topic} does not exist, so the group cannot write its dead-letter records yet. Add \
-                 --create-dlq, or run `raftline topic create {topic} --config {ACCEPTS_DEAD_LETTERS}=true`"
+                "warning: the group's configs are set, but topic {topic} does not exist, so the group cannot \
+                 write its dead-letter records yet. Add --create-dlq, or run `raftline topic create {topic} \
+                 --config {ACCEPTS_DEAD_LETTERS}=true`"
             ));
         }
     }

@@ -75,8 +75,7 @@ pub(super) async fn scan(common: &GlobalOptions, args: ScanArgs) -> anyhow::Resu
 }
 
 pub(super) const NO_REVISIONS: &str = "a Redis table has no revisions: leave out --revision";
-const NO_STALE_READS: &str =
-    "reading a Redis table always needs a majority of its replicas: leave out --serializable";
+const NO_STALE_READS: &str = "a Redis table does not support possibly stale reads: leave out --serializable";
 
 /// Fails with `message` if an option for etcd tables was given. If `table` is not a Redis table, reports that instead.
 async fn reject_if(is_given: bool, table: &RedisTable, message: &'static str) -> anyhow::Result<()> {

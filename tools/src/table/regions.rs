@@ -19,8 +19,7 @@ pub struct SplitArgs {
     /// describe` lists the regions [default: the largest region].
     #[arg(long, value_name = "N", conflicts_with = "at")]
     region: Option<u32>,
-    /// Split at this hash slot. The region that contains the slot keeps the lower slots, and a new region takes the
-    /// rest.
+    /// Split at this hash slot, which becomes the first slot of the new region.
     #[arg(long, value_name = "SLOT", value_parser = clap::value_parser!(u32).range(1..16_384))]
     at: Option<u32>,
     /// Return once the split has begun.
@@ -48,7 +47,7 @@ pub(super) async fn split(common: &GlobalOptions, args: SplitArgs) -> anyhow::Re
         if let Some(RegionStatus { partition, slots, .. }) = regions.iter().find(|it| it.slots.start == slot)
         {
             let text = format!(
-                "Split table {name}: the new region {partition} has hash slots {slot}-{}\n",
+                "Split table {name}: the new region {partition} (a partition) has hash slots {slot}-{}\n",
                 slots.end - 1
             );
             return common

@@ -56,8 +56,8 @@ pub struct DeleteKeysArgs {
 /// The option that makes a write depend on a lock.
 #[derive(Clone, Debug, Args)]
 pub(super) struct FenceArgs {
-    /// Fail unless this lock in the same table is still held. Under `raftline lock`, pass
-    /// "$LOCK_KEY=$LOCK_FENCING_TOKEN".
+    /// Write only if a lock in this table is still held. In a command that `raftline lock` runs, pass
+    /// "$LOCK_KEY=$LOCK_FENCING_TOKEN", which identifies the lock.
     #[arg(long, value_name = "KEY=TOKEN", value_parser = parse_fence)]
     pub(super) fence: Option<(String, Revision)>,
 }
@@ -71,9 +71,8 @@ impl FenceArgs {
         match table.commit(Txn::new().when(held).then(Operation::nested(txn))).await?.results.pop() {
             Some(OperationResult::Nested(outcome)) => Ok(outcome),
             _ => bail!(
-                "nothing was changed: the lock `{}` with token {token} is not held in table `{}`. If you \
-                 took the lock in that table, it has been lost or released, so take it again. Otherwise, \
-                 note that --fence needs the lock and the keys in the same table",
+                "nothing was changed: the lock `{0}` with token {token} is not held in table `{1}`. It was \
+                 lost or released, or taken in another table. Take it again with `raftline lock --table {1}`",
                 output::printable(key),
                 table.name()
             ),

@@ -91,8 +91,10 @@ fn draw_detail(frame: &mut Frame<'_>, area: Rect, snapshot: &TopSnapshot, view: 
     let inner = block.inner(area);
     frame.render_widget(block, area);
     let Some(row) = table.rows.iter().find(|row| row.name == *name) else {
-        return frame
-            .render_widget("No metrics any more: it was deleted, or its brokers do not answer.", inner);
+        return frame.render_widget(
+            "This row has no metrics now. If it was not deleted, run `raftline cluster health`.",
+            inner,
+        );
     };
     let (headings, now) = (table.headings(), table.cells(row));
     let chart = |column: usize| {

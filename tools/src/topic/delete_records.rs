@@ -92,7 +92,8 @@ pub(super) async fn run(common: &GlobalOptions, args: DeleteRecordsArgs) -> anyh
             Err(error) => {
                 report(common, &plan[..done], &args)?;
                 bail!(
-                    "records were deleted from the partitions listed above, but the command stopped at {}: {error}",
+                    "records were deleted from the partitions listed above, but the command stopped at {}. \
+                     Run it again to continue.\nCause: {error}",
                     plan[done].partition
                 );
             }

@@ -132,6 +132,10 @@ async fn change_each(
         }
         None => String::new(),
     };
-    ensure!(failed == 0, "{failed} of {} topics could not be {done}{skipped}", names.len());
+    ensure!(
+        failed == 0,
+        "{failed} of {} topics could not be {done}{skipped}. The errors above say why",
+        names.len()
+    );
     Ok(())
 }

@@ -156,7 +156,9 @@ fn regions_split_by_size_and_clients_are_redirected_to_their_leaders() {
     until_said("2 regions", || three.text(&words("table list")));
     until_said("false", || three.text(&words("table describe redis")).contains("splitting").to_string());
     assert!(
-        three.text(&words("table split redis --at 100")).contains("the new region 2 has hash slots 100-")
+        three
+            .text(&words("table split redis --at 100"))
+            .contains("new region 2 (a partition) has hash slots 100-")
     );
     assert_eq!(three.run(&words("table describe redis")).1["keys"], 700);
 
