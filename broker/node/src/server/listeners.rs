@@ -119,7 +119,7 @@ async fn listen_for_etcd(config: &Config) -> Result<Option<(TcpListener, String)
     let (socket, bound, advertised) =
         bind_for_table(listener, &config.data_dir.join(ETCD_ADDRESS_FILE), failed).await?;
     let table = &config.tables.etcd_table;
-    tracing::info!(etcd = %bound, advertised, %security, keys_stored_in_topic = table, "listening for etcd's clients");
+    tracing::info!(etcd = %bound, advertised, %security, table, "listening for etcd's clients");
     let scheme = if security.needs_tls() { "https" } else { "http" };
     Ok(Some((socket, format!("{scheme}://{advertised}"))))
 }
@@ -130,7 +130,7 @@ async fn listen_for_redis(config: &Config) -> Result<Option<(TcpListener, String
     let (socket, bound, advertised) =
         bind_for_table(listener, &config.data_dir.join(REDIS_ADDRESS_FILE), failed).await?;
     let table = &config.tables.redis_table;
-    tracing::info!(redis = %bound, advertised, %security, keys_stored_in_topic = table, "listening for Redis clients");
+    tracing::info!(redis = %bound, advertised, %security, table, "listening for Redis clients");
     Ok(Some((socket, advertised)))
 }
 
