@@ -142,7 +142,7 @@ impl Admin {
                         return Err(AdminError::TimedOut {
                             question: "describe the cluster".into(),
                             waited,
-                            last_failure: format!("no broker answered: {tried}"),
+                            last_failure: format!("no broker answered. Tried {tried}"),
                             may_be_done: false,
                         });
                     }
@@ -413,7 +413,7 @@ impl Admin {
                 tokio::time::sleep(backoff.next_delay().min(left)).await;
                 let seen = self.cluster.view().version;
                 if let Err(tried) = self.cluster.refresh(seen, MissingTopic::Refuse).await {
-                    last_failure = format!("no broker answered: {tried}");
+                    last_failure = format!("no broker answered. Tried {tried}");
                 }
                 self.check_partition_exists(&whom)?;
             } else {

@@ -2,6 +2,7 @@
 //! Each variant also carries those values, so that programs need not parse the message.
 
 use crate::clock::format_duration;
+use crate::connection::LOGIN_INTERRUPTED;
 use raftline_proto::ids::{Offset, PartitionIndex};
 use std::fmt;
 use std::time::Duration;
@@ -61,9 +62,7 @@ pub enum ConnectError {
         reason: String,
     },
     /// None of the brokers answered.
-    #[error(
-        "no broker answered ({tried}): check that the brokers run and that these are their gRPC addresses"
-    )]
+    #[error("cannot connect to any broker. Tried {tried}{}", address_advice(tried))]
     Unreachable {
         /// The brokers that were tried.
         tried: Attempts,
@@ -93,7 +92,7 @@ pub enum SendError {
         topic: String,
     },
     /// The topic cannot be used.
-    #[error("the record was not sent{}: {refusal}", to_topic(topic, refusal))]
+    #[error("{}{refusal}", topic_prefix(topic, refusal))]
     Refused {
         /// The requested topic.
         topic: String,
@@ -122,7 +121,7 @@ pub enum SendError {
     },
     /// The record has more headers than allowed.
     #[error(
-        "a record with {found} headers exceeds the limit of {}",
+        "the record has {found} headers, which exceeds the limit of {}: send fewer headers",
         raftline_proto::limits::RECORD_HEADERS_MAX
     )]
     TooManyHeaders {
@@ -130,7 +129,10 @@ pub enum SendError {
         found: usize,
     },
     /// No broker returned metadata for the topic.
-    #[error("cannot fetch metadata for topic `{topic}`: no broker answered for {} ({tried})", format_duration(*waited))]
+    #[error(
+        "cannot fetch metadata for topic `{topic}`, because no broker answered for {}. Tried {tried}",
+        format_duration(*waited)
+    )]
     Unreachable {
         /// The requested topic.
         topic: String,
@@ -299,7 +301,7 @@ pub enum GroupConsumeError {
     #[error(transparent)]
     Consume(#[from] ConsumeError),
     /// The coordinator rejected the consumer.
-    #[error("cannot join group `{group}`: {refusal}")]
+    #[error("{}", not_joined(group, refusal))]
     Refused {
         group: String,
         /// The broker's error.
@@ -366,7 +368,7 @@ pub enum AdminError {
     #[error(
         "the request to {question} timed out after {}{}. Last attempt: {}",
         format_duration(*waited),
-        if *may_be_done { ". If an attempt reached a broker, the change may have been made" } else { "" },
+        if *may_be_done { MAY_BE_DONE } else { "" },
         cause_only(last_failure)
     )]
     TimedOut {
@@ -380,7 +382,7 @@ pub enum AdminError {
         may_be_done: bool,
     },
     /// The broker did not respond.
-    #[error("broker {node} does not answer ({reason}): check that it is running and reachable")]
+    #[error("broker {node} does not answer: check that it is running and reachable. Cause: {reason}")]
     NodeSilent {
         /// The broker's node id.
         node: u32,
@@ -388,7 +390,10 @@ pub enum AdminError {
         reason: String,
     },
     /// The cluster has no such node.
-    #[error("the cluster has no broker {asked}: its brokers are {known:?}")]
+    #[error(
+        "the cluster has no broker {asked}: its brokers are {}",
+        known.iter().map(u32::to_string).collect::<Vec<_>>().join(",")
+    )]
     UnknownNode {
         asked: u32,
         /// The ids of the cluster's brokers.
@@ -396,7 +401,28 @@ pub enum AdminError {
     },
 }
 
+const MAY_BE_DONE: &str = ", and may or may not have taken effect. Check the current state before you retry";
+
+impl CommitError {
+    /// Describes the error as [`AdminError::brief`] does.
+    pub(crate) fn brief(&self) -> String {
+        match self {
+            Self::Failed(error) => error.brief(),
+            other => other.to_string(),
+        }
+    }
+}
+
 impl AdminError {
+    /// Describes the error without a timeout's outcome and advice, for a message that states its own.
+    pub(crate) fn brief(&self) -> String {
+        let mut error = self.clone();
+        if let Self::TimedOut { may_be_done, .. } = &mut error {
+            *may_be_done = false;
+        }
+        error.to_string()
+    }
+
     /// Returns the error code if a broker rejected the request.
     #[must_use]
     pub fn code(&self) -> Option<ErrorCode> {
@@ -414,9 +440,31 @@ pub(crate) fn cause_only(failure: &str) -> &str {
 }
 
 /// Names the topic, unless the broker's error already does.
-fn to_topic(topic: &str, refusal: &Refusal) -> String {
+fn topic_prefix(topic: &str, refusal: &Refusal) -> String {
     let quoted = format!("`{topic}`");
-    if refusal.message.contains(&quoted) { String::new() } else { format!(" to topic {quoted}") }
+    if refusal.message.contains(&quoted) { String::new() } else { format!("cannot send to topic {quoted}: ") }
+}
+
+/// Explains a rejected join, and names the group only once.
+fn not_joined(group: &str, refusal: &Refusal) -> String {
+    let named = format!("group `{group}`");
+    match refusal.message.strip_prefix(&format!("{named}: ")) {
+        None if refusal.message.contains(&named) => format!("cannot join the group: {refusal}"),
+        cause => format!("cannot join {named}: {}", cause.unwrap_or(&refusal.message)),
+    }
+}
+
+/// Suggests checking the addresses, unless a broker did answer. That attempt's reason has its own advice.
+fn address_advice(tried: &Attempts) -> &'static str {
+    let answered =
+        |it: &Attempt| it.reason.contains(LOGIN_INTERRUPTED) || it.reason.contains("does not answer in TLS");
+    if tried.0.iter().any(answered) {
+        ""
+    } else if tried.0.iter().all(|it| it.reason.contains("cannot resolve")) {
+        ". Check the host names"
+    } else {
+        ". Check that the brokers are running, and that these are their gRPC addresses"
+    }
 }
 
 /// Explains each connection to a Kafka port, with the gRPC address that the broker suggested.

@@ -248,9 +248,12 @@ impl GroupConsumer {
                 return Ok(None);
             }
             if let Err(error) = self.finish_rebalance().await {
-                tracing::warn!(group = self.group, %error, "this consumer gave up partitions in a \
-                    rebalance, but their offset commit was not confirmed. Their next owner may read some \
-                    records again.");
+                tracing::warn!(
+                    group = self.group,
+                    error = %error.brief(),
+                    "this consumer gave up partitions in a rebalance, but their offset commit was not \
+                     confirmed. Their next owner may read some records again."
+                );
             }
             self.apply_update().await?;
             if self.rebalance.is_some() {

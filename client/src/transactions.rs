@@ -180,7 +180,7 @@ impl Drop for Transaction<'_> {
                     tracing::debug!(
                         %error,
                         "the application did not commit a transaction, and the automatic abort failed. No \
-                         action is needed: the next `begin` retries the abort."
+                         action is needed."
                     );
                 }
             });

@@ -91,7 +91,7 @@ async fn rejected_attempts_store_nothing() {
     }
     mock.lead(0, 0);
     let error = append(&producer, 0, &["v"]).await.unwrap_err();
-    assert!(!error.to_string().contains("may have"), "{error}");
+    assert!(!error.to_string().contains("may or may not"), "{error}");
     assert_eq!(mock.batch_count(0), 0);
 }
 

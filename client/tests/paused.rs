@@ -98,6 +98,6 @@ async fn only_a_timed_out_write_says_that_it_may_have_taken_effect() {
     let read = admin.committed_offsets("g", &[]).await.expect_err("nobody answers").to_string();
     let topic = NewTopic::new("u");
     let change = admin.create_topic(&topic).await.expect_err("nobody answers").to_string();
-    let speaks = |said: &str| said.contains("the change may have been made");
+    let speaks = |said: &str| said.contains("may or may not have taken effect");
     assert!(!speaks(&read) && speaks(&change), "{read}; {change}");
 }

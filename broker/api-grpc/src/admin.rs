@@ -238,8 +238,11 @@ fn parse_topic_id(id: &str) -> Result<TopicId, Error> {
 /// use.
 fn parse_incarnation(name: &str) -> Result<Incarnation, Error> {
     u64::from_str_radix(name, 16).map(Incarnation).map_err(|_| {
-        let text =
-            format!("`{}` is not a disk id: expected 16 hexadecimal digits", errors::display_name(name));
+        let text = format!(
+            "the incarnation `{}` is invalid: expected the 16 hexadecimal digits that identify the broker's \
+             data directory. Copy them from BrokerInfo.incarnation in a Metadata reply",
+            errors::display_name(name)
+        );
         errors::error(ErrorCode::InvalidRequest, text)
     })
 }

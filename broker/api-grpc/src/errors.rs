@@ -87,12 +87,11 @@ pub(crate) fn login_status(found: LoginError) -> tonic::Status {
 /// Returns the error that ends a stream whose login has expired. The request had no effect, and clients retry after a
 /// new login.
 pub(crate) fn login_expired() -> Error {
-    error(
-        ErrorCode::Busy,
-        "not an overload: this stream's login has expired, so the request was not processed. Log in again, \
-         and retry on a new stream",
-    )
+    error(ErrorCode::Busy, format!("{LOGIN_EXPIRED}. The code BUSY only tells clients to retry"))
 }
+
+pub(crate) const LOGIN_EXPIRED: &str = "this stream's login has expired, so the request was not processed. \
+    Log in again, and retry on a new stream";
 
 /// Builds an error that has only a code and a message.
 pub(crate) fn error(code: ErrorCode, message: impl Into<String>) -> Error {
@@ -135,9 +134,8 @@ pub(crate) fn unknown_partition(place: PartitionName<'_>, partitions: usize) -> 
     error(
         ErrorCode::UnknownTopicOrPartition,
         format!(
-            "topic `{}` has partitions 0 to {}, there is no partition {}",
+            "topic `{}` has no partition {}: it has {partitions}, numbered from 0",
             display_name(place.topic),
-            partitions.saturating_sub(1),
             place.partition
         ),
     )
@@ -171,8 +169,8 @@ pub(crate) fn denied(context: &RequestContext) -> Error {
     error(
         ErrorCode::NotAuthorized,
         format!(
-            "{} is not authorized to call {}. Custom code in this broker denied the request, not an ACL. Ask \
-         the broker's administrator why",
+            "{} is not authorized to call {}. The application that embeds this broker denied the request, \
+             so changing ACLs will not help. Ask the broker's administrator",
             context.principal, context.api
         ),
     )
@@ -182,8 +180,8 @@ pub(crate) fn unexpected(found: &impl fmt::Debug) -> Error {
     error(
         ErrorCode::StorageError,
         format!(
-            "internal error, not a disk problem: the broker could not complete the request. Please report \
-             it with `raftline debug bundle`. Detail for developers: {found:?}"
+            "internal error: the request produced the wrong kind of result, `{found:?}`. This is a bug in \
+             Raftline. Please report it with `raftline debug bundle`"
         ),
     )
 }
@@ -240,7 +238,7 @@ pub(crate) fn produce(place: PartitionName<'_>, found: &ProduceError) -> Error {
         ProduceError::TooLarge { batch_bytes, bytes_max } => error(
             ErrorCode::BatchTooLarge,
             format!(
-                "a batch of {batch_bytes} bytes exceeds the limit of {bytes_max} for {place}: send smaller \
+                "a batch of {batch_bytes} bytes exceeds the limit of {bytes_max} for {place}. Send smaller \
                  batches, or raise the topic's max.message.bytes"
             ),
         ),
@@ -255,8 +253,8 @@ pub(crate) fn produce(place: PartitionName<'_>, found: &ProduceError) -> Error {
             ErrorCode::OutOfOrderSequence,
             format!(
                 "the batch is out of order: {place} expected sequence {expected} of this producer and got \
-                 {found}. If this is a retry, the batch is probably stored already: only the last five \
-                 batches can be retried"
+                 {found}. If the batch is a retry, drop it: an earlier attempt was probably stored. If its \
+                 records are new, send them with sequence {expected}"
             ),
         ),
         ProduceError::ProducerFenced { current, found } => error(
@@ -308,13 +306,9 @@ pub(crate) fn fetch(place: PartitionName<'_>, found: &FetchError) -> Error {
             ),
         ),
         FetchError::Busy => busy(),
-        FetchError::Storage(reason) => error(
-            ErrorCode::StorageError,
-            format!(
-                "a storage error occurred in {place} on this broker ({reason}). Check the broker's disk, \
-                 and run `raftline cluster health`"
-            ),
-        ),
+        FetchError::Storage(reason) => {
+            error(ErrorCode::StorageError, format!("cannot read {place} on this broker: {reason}"))
+        }
     }
 }
 

@@ -281,7 +281,7 @@ fn next_offset(place: PartitionName<'_>, batches: &FetchedBatches) -> Result<Opt
             ErrorCode::StorageError,
             format!(
                 "the last batch that this fetch read from {place} is corrupt on this broker. Check the \
-                 broker's disk, and run `raftline cluster health`. Detail: {found}"
+                 broker's disk, and run `raftline cluster health`. Detail: {found:#}"
             ),
         )
     })?;

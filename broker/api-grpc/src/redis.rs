@@ -21,6 +21,7 @@ use raftline_services::admission::permissions::RequiredPermission::{self, ByName
 use raftline_services::broker::Broker;
 use raftline_services::request::{RequestContext, Work};
 use raftline_services::tables::pipeline::{CROSS_SLOT, Pipeline, RedisTable, error_reply};
+use raftline_shard::topic_configs::tables::TableKind;
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Request, Response, Status};
@@ -118,7 +119,8 @@ impl RedisService {
             ))
         })?;
         self.0.admission.require(&context, operation, Resource::topic(name)).map_err(denial_status)?;
-        Ok((context, self.0.tables.redis_table(name, None).map_err(|error| of_opening(name, error))?))
+        let table = self.0.tables.redis_table(name, None);
+        Ok((context, table.map_err(|error| of_opening(name, TableKind::Redis, error))?))
     }
 }
 

@@ -22,7 +22,13 @@ fn schema_error(found: SchemaRefusal) -> Error {
         SchemaRefusal::Failed(why) if why.starts_with("internal error") => {
             return errors::error(ErrorCode::StorageError, why);
         }
-        SchemaRefusal::Failed(why) => return errors::unexpected(&format_args!("{why}")),
+        SchemaRefusal::Failed(why) => {
+            let text = format!(
+                "internal error: the schema request failed. Please report it with `raftline debug bundle`. \
+                 Detail for developers: {why}"
+            );
+            return errors::error(ErrorCode::StorageError, text);
+        }
         SchemaRefusal::SubjectNotFound(_)
         | SchemaRefusal::VersionNotFound(_)
         | SchemaRefusal::SchemaNotFound(_)
@@ -56,7 +62,8 @@ fn schema_error(found: SchemaRefusal) -> Error {
         }
         SchemaRefusal::SubjectNotDeleted(subject) | SchemaRefusal::VersionNotDeleted(subject, _) => {
             format!(
-                "`{}` must be soft-deleted before it can be deleted permanently",
+                "`{}` must be soft-deleted before it can be deleted permanently. First run the same `raftline \
+                 schema delete` command without --permanent",
                 errors::display_name(subject)
             )
         }

@@ -226,10 +226,10 @@ async fn try_transfer(broker: &Broker, request: TransferRequest) -> Result<(), E
             ))
         }
         TransferFailure::Closed(why) => {
-            let why = why.map_or_else(String::new, |why| format!(" ({why})"));
+            let why = why.map_or_else(String::new, |why| format!(". Cause: {why}"));
             invalid(format!(
                 "broker {wanted} cannot lead {place}, because its replica is offline after a storage \
-                 error{why}. See `raftline cluster health`"
+                 error. See `raftline cluster health`{why}"
             ))
         }
         TransferFailure::AlreadyLeader(node) => invalid(format!("broker {node} leads {place} already")),

@@ -134,7 +134,11 @@ pub(crate) async fn abort_in_partition(
         Ok(()) => Ok(AdminReply::default()),
         Err(error) if error.is_retriable() => Err(errors::error(
             ErrorCode::TimedOut,
-            format!("{place} did not confirm the abort. {}: try again", errors::OUTCOME_UNKNOWN),
+            format!(
+                "the leader of {place} did not confirm the abort. If this persists, run `raftline cluster \
+                 health`. {}: try again",
+                errors::OUTCOME_UNKNOWN
+            ),
         )),
         Err(_) => Err(refuse("has already ended its transaction in that partition")),
     }

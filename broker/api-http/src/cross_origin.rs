@@ -22,8 +22,8 @@ pub(crate) fn check(broker: &Broker, request: &Request, is_for_browsers: bool) -
     if trusts_loopback && (is_for_browsers || !origin.is_empty()) && !is_ip_or_localhost(host) {
         return forbidden(
             "use localhost or the broker's IP address in the URL. This listener has no authentication, so \
-             it rejects host names, which other websites could abuse (DNS rebinding). To allow them, start \
-             the broker with --insecure-listen",
+             it rejects host names, which other websites could abuse (DNS rebinding). To allow host names, \
+             start the broker with --insecure-listen",
         );
     }
     let is_own = match site {

@@ -334,7 +334,7 @@ fn error_message(found: &ProduceError) -> String {
             let cause = if found > expected {
                 "An earlier batch is missing. If the client does not recover, create a new producer"
             } else {
-                "If this is a retry of an old batch, that batch is probably stored already"
+                "If the batch is a retry, an earlier attempt was probably stored. Otherwise create a new producer"
             };
             format!(
                 "the batch is out of order: expected sequence {expected} of this producer, got {found}. {cause}"
@@ -348,8 +348,8 @@ fn error_message(found: &ProduceError) -> String {
             )
         }
         ProduceError::Unverified => {
-            "not a replication problem: the broker could not confirm that the batch's transaction is still \
-             open, so nothing was appended. Retry the batch"
+            "nothing was appended, because the broker could not confirm that the batch's transaction is still \
+             open. Retry the batch. The code NOT_ENOUGH_REPLICAS only tells clients to retry"
                 .into()
         }
         ProduceError::UnexpectedOffset { expected, next } => {
@@ -367,8 +367,8 @@ fn error_message(found: &ProduceError) -> String {
                 .into()
         }
         ProduceError::Busy => {
-            "not a replication problem: too many requests are queued for this partition, so nothing was \
-             appended. Retry shortly"
+            "nothing was appended, because too many requests are queued for this partition. Retry shortly. \
+             The code NOT_ENOUGH_REPLICAS only tells clients to retry"
                 .into()
         }
         ProduceError::LeadershipLost { .. } => {

@@ -86,10 +86,12 @@ impl ShareSessions {
             open.partitions.remove(partition);
         }
         if open.partitions.len() > SHARE_SESSION_PARTITIONS_MAX {
-            sessions.remove(&key);
             let why = format!(
-                "a share session may read at most {SHARE_SESSION_PARTITIONS_MAX} partitions of one broker"
+                "this share consumer reads {} partitions from one broker, but the fixed limit is \
+                 {SHARE_SESSION_PARTITIONS_MAX}. Subscribe it to fewer topics",
+                open.partitions.len()
             );
+            sessions.remove(&key);
             return Err(ShareError::new(ErrorCode::InvalidRequest, why));
         }
         Ok((Arc::clone(&open.session), open.partitions.iter().copied().collect()))

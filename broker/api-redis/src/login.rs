@@ -6,7 +6,7 @@ use crate::session::{Refusal, Session};
 use raftline_proto::resp::parse_integer;
 use raftline_proto::resp::reply::{Protocol, ReplyWriter};
 use raftline_security::Secret;
-use raftline_security::sasl::Evidence;
+use raftline_security::sasl::{Evidence, Mechanism};
 use raftline_services::admission::logins::LoginError;
 use raftline_services::request::RequestContext;
 use std::sync::Arc;
@@ -28,11 +28,17 @@ impl Session {
         let [user, password] = [user, password].map(|text| String::from_utf8_lossy(text).into_owned());
         let evidence = Ok(Evidence::Password { user, password: Secret::new(password) });
         let request = RequestContext { api: "RedisAuth", ..self.identity.client.clone() };
+        let has_plain = self.listener.broker.security.config.mechanisms.contains(&Mechanism::Plain);
         let login =
             self.listener.broker.admission.log_in(&request, evidence).await.map_err(|error| match error {
                 // Redis's own text already says this.
                 LoginError::Refused(why) if why == "wrong user name or password" => {
                     "WRONGPASS invalid username-password pair or user is disabled.".to_owned()
+                }
+                LoginError::Refused(_) if !has_plain => {
+                    "WRONGPASS invalid username-password pair or user is disabled. The password was not \
+                     checked, because AUTH works only if the broker's --sasl-mechanisms includes PLAIN"
+                        .to_owned()
                 }
                 LoginError::Refused(why) => {
                     format!("WRONGPASS invalid username-password pair or user is disabled: {why}")

@@ -210,8 +210,8 @@ impl Session {
             admitted = broker.admission.admit_after_throttle(&mut self.context).await.ok();
             if admitted.is_none() {
                 self.pipeline.fail(
-                    "NOPERM custom code in this broker denied the request, not an ACL. Ask the broker's \
-                     administrator why",
+                    "NOPERM the application that embeds this broker denied the command, so changing ACLs will \
+                     not help. Ask the broker's administrator",
                 );
             }
         }
@@ -271,11 +271,14 @@ fn cannot_open(name: &str, error: OpenError) -> Refusal {
             )
         }
         OpenError::Topic(TopicError::Refused(refused)) if !refused.is_retriable() => {
-            let hint = match refused.reason {
-                Reason::InvalidReplication => ". For fewer replicas, lower --default-replication",
-                _ => "",
+            let cause = match refused.reason {
+                Reason::InvalidReplication => {
+                    "too few brokers can take its replicas. Add or uncordon a broker, or restart the brokers \
+                     with a lower --default-replication"
+                }
+                _ => &refused.text,
             };
-            format!("ERR the topic {name} for Redis data cannot be created. Cause: {}{hint}", refused.text)
+            format!("ERR the topic {name} for Redis data cannot be created: {cause}")
         }
         OpenError::Topic(_) => format!(
             "CLUSTERDOWN the table {name} cannot be opened, because the controller did not answer. Try again, and check \

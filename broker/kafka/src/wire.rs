@@ -76,7 +76,7 @@ impl fmt::Display for WireError {
             Self::Size { found: -1 } => write!(formatter, "a field that is not nullable is null"),
             Self::Size { found } => write!(formatter, "a length has the invalid value {found}"),
             Self::TooMany { found, max } => {
-                write!(formatter, "too many bytes or list items ({found} exceeds the limit of {max})")
+                write!(formatter, "a size or item count of {found} exceeds the limit of {max}")
             }
             Self::Varint => write!(formatter, "a variable-length integer does not fit in 32 bits"),
             Self::Text => write!(formatter, "a string is not valid UTF-8"),

@@ -55,7 +55,7 @@ impl Admin {
             attempts.next_offset = error.and_then(|error| error.next_offset);
             answer.map_err(|status| match status.code() == tonic::Code::Unimplemented {
                 true => tonic::Status::unimplemented(
-                    "the broker does not support conditional appends: upgrade it",
+                    "the broker does not support conditional appends. Upgrade the broker",
                 ),
                 false => status,
             })

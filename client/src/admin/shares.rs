@@ -191,7 +191,7 @@ pub(crate) fn queue_stub(session: Session) -> QueuesClient<Session> {
 
 fn explain_unimplemented(status: tonic::Status) -> tonic::Status {
     match status.code() == tonic::Code::Unimplemented {
-        true => tonic::Status::unimplemented("the broker does not support share groups: upgrade all brokers"),
+        true => tonic::Status::unimplemented("the broker does not support share groups. Upgrade all brokers"),
         false => status,
     }
 }

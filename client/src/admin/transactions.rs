@@ -206,7 +206,8 @@ impl Admin {
             producer: Some(owner.identity()),
             commit: outcome == Outcome::Commit,
         };
-        let question = format!("end the transaction of {:?}", owner.id.name);
+        let verb = if request.commit { "commit" } else { "abort" };
+        let question = format!("{verb} the transaction of {:?}", owner.id.name);
         // The number of attempts that are not known to have been rejected.
         let unresolved = &AtomicUsize::new(0);
         let asking =

@@ -15,9 +15,9 @@ pub(crate) fn open(bytes: &Bytes, next: Offset) -> Result<Vec<BatchView>, String
     let mut views = Vec::new();
     let mut expected = next;
     while let Some(found) = batch::next(&rest) {
-        let found = found.map_err(|error| error.to_string())?;
+        let found = found.map_err(|error| format!("{error:#}"))?;
         rest = rest.slice(found.len()..);
-        let view = BatchView::open(&found).map_err(|error| error.to_string())?;
+        let view = BatchView::open(&found).map_err(|error| format!("{error:#}"))?;
         let header = view.header();
         if header.next_offset() <= expected {
             continue;
@@ -44,7 +44,7 @@ pub(crate) fn records(
 ) -> Result<Vec<ConsumedRecord>, String> {
     let mut records = Vec::with_capacity(view.header().record_count as usize);
     for record in view.records() {
-        let record = record.map_err(|error| error.to_string())?;
+        let record = record.map_err(|error| format!("{error:#}"))?;
         if record.offset < next {
             continue;
         }

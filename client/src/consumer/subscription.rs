@@ -90,7 +90,8 @@ impl Subscription {
         let fresh = stale.is_none_or(|stale| view.version > stale);
         if !fresh || view.leader(&self.topic, self.partition.0).is_none() {
             let refreshed = self.cluster.refresh(view.version, MissingTopic::Refuse).await;
-            view = refreshed.map_err(|tried| StreamEnd::Pause(format!("no broker answered: {tried}")))?;
+            view =
+                refreshed.map_err(|tried| StreamEnd::Pause(format!("no broker answered. Tried {tried}")))?;
         }
         match view.leader(&self.topic, self.partition.0) {
             Some((_, address)) => self

@@ -195,7 +195,7 @@ impl Membership {
             Ok(()) => self.interceptors.iter().for_each(|hook| hook.0.on_commit(offsets)),
             Err(error) => tracing::warn!(
                 group = self.group,
-                %error,
+                error = %error.brief(),
                 "an offset commit was not confirmed. Records may be read again unless a later commit \
                  succeeds."
             ),
@@ -325,9 +325,15 @@ impl Membership {
     fn handle_refusal(&mut self, refusal: Refusal) {
         match refusal.code {
             ErrorCode::UnknownMember | ErrorCode::FencedMemberEpoch | ErrorCode::StaleMemberEpoch => {
+                // The broker's message tells a client what to do, and this consumer does that by itself.
+                let reason = match refusal.code {
+                    ErrorCode::UnknownMember => "the group does not know this member",
+                    ErrorCode::FencedMemberEpoch => "the group has fenced this member",
+                    _ => "this member's epoch is outdated",
+                };
                 tracing::info!(
                     group = self.group,
-                    reason = refusal.message,
+                    reason,
                     "this consumer was removed from its group, usually after a session or rebalance \
                      timeout. It rejoins by itself when the application calls `next`."
                 );

@@ -31,7 +31,11 @@ pub enum AppendError {
     /// The records may be stored at the expected offset, now or later. They are never stored elsewhere.
     #[error(
         "the records may or may not have been appended to {partition}{}. Cause: {}",
-        if last_failure == PARTITION_GONE { String::new() } else { format!(": read offset {expected} to find out") },
+        if last_failure == PARTITION_GONE {
+            String::new()
+        } else {
+            format!(". To find out, check whether they are stored at offset {expected}")
+        },
         cause_only(last_failure)
     )]
     OutcomeUnknown {
@@ -41,13 +45,13 @@ pub enum AppendError {
         last_failure: String,
     },
     /// The records do not form one batch for the partition. Nothing was sent.
-    #[error("nothing was appended to {partition}: {reason}")]
+    #[error("nothing was appended to {partition}, because {reason}")]
     InvalidBatch { partition: TopicPartition, reason: String },
     /// The topic does not exist, a record is too large, or the producer is closed. Nothing was sent.
     #[error(transparent)]
     Send(#[from] SendError),
     /// The broker rejected the records, or the partition had no leader in time. Nothing was stored.
-    #[error("nothing was appended: {0}")]
+    #[error("nothing was appended. Cause: {0}")]
     Request(#[from] AdminError),
 }
 
@@ -196,7 +200,7 @@ fn last_failure(error: AdminError) -> String {
     match error {
         AdminError::TimedOut { last_failure, .. } => last_failure,
         gone if gone.code() == Some(ErrorCode::UnknownTopicOrPartition) => PARTITION_GONE.to_owned(),
-        other => format!("the append was not confirmed, and its retry failed: {other}"),
+        other => format!("an earlier attempt was not confirmed. Only its retry was rejected: {other}"),
     }
 }
 

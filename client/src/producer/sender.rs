@@ -335,7 +335,7 @@ impl Sender {
         match result {
             Ok(view) => self.shared.adopt(&view),
             Err(attempts) => {
-                let reason = format!("no broker answered: {attempts}");
+                let reason = format!("no broker answered. Tried {attempts}");
                 for entry in &mut self.lanes {
                     entry.lane.note_failure(&reason);
                     if !entry.lane.is_empty() {

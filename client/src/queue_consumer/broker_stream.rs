@@ -316,7 +316,7 @@ impl<'a> BrokerStream<'a> {
         self.commands.1.close();
         self.give_back(|_| true);
         for command in std::mem::take(&mut self.unconfirmed).into_values().flatten() {
-            let reason = format!("no answer arrived ({cause})");
+            let reason = format!("no answer arrived: {cause}");
             self.confirm(command, Err(AcknowledgeError::OutcomeUnknown { reason }));
         }
         while let Some(command) = self.queued.pop().or_else(|| self.commands.1.try_recv().ok()) {
@@ -363,7 +363,7 @@ fn decode_records(
     let last = Offset(fetched.locked.last().map_or(0, |range| range.last_offset));
     let (mut records, mut corruption) = (HashMap::new(), None);
     for batch in &fetched.batches {
-        let view = BatchView::open(batch).map_err(|error| error.to_string());
+        let view = BatchView::open(batch).map_err(|error| format!("{error:#}"));
         match view.and_then(|view| chunk::records(&view, first, topic, partition)) {
             Ok(found) => {
                 records

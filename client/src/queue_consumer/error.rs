@@ -41,7 +41,7 @@ pub enum QueueError {
 #[non_exhaustive]
 pub enum AcknowledgeError {
     /// The consumer no longer holds the lock, which has expired or has ended with a leader change or a connection.
-    #[error("the acknowledgement had no effect, so expect the record to be delivered again. Cause: {reason}")]
+    #[error("the acknowledgement had no effect, so the record may be delivered again. Cause: {reason}")]
     LockLost { reason: String },
     /// The request was sent, but its result is unknown.
     #[error(

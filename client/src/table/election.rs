@@ -30,7 +30,7 @@ impl Election {
     /// # Errors
     /// As [`Table::lock`].
     pub async fn campaign(&self, value: impl Into<Bytes>, ttl: Duration) -> Result<Leadership, TableError> {
-        self.table.acquire(&self.name, value.into(), ttl).await.map(Leadership)
+        self.table.acquire("join an election", &self.name, value.into(), ttl).await.map(Leadership)
     }
 
     /// Returns the current leader's key, or `None` if there is no candidate. The key holds the published value, and its

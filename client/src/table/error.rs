@@ -12,14 +12,14 @@ use std::time::Duration;
 pub enum TableError {
     /// No topic has this name.
     #[error(
-        "table `{table}` does not exist: create it first (`raftline table create {table}`). Add `--redis` \
-         only if you need a Redis table"
+        "table `{table}` does not exist. Create an etcd table with `raftline table create {table}`, or a Redis \
+         table with `raftline table create {table} --redis`"
     )]
     NotFound { table: String },
     /// The name belongs to an ordinary topic, or to a table for another API.
     #[error(
-        "`{table}` is an ordinary topic, or the wrong kind of table. Redis commands need a Redis table; \
-         other requests need an etcd table. `raftline table list` shows the tables and their kinds"
+        "`{table}` exists, but is not a table that supports this request. `raftline table list` shows the \
+         tables and their kinds, etcd or Redis"
     )]
     NotATable { table: String },
     /// The table has discarded the history that a scan or watch needs.

@@ -14,6 +14,8 @@ use raftline_proto::etcdserverpb::RangeRequest;
 use raftline_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use std::time::Duration;
 
+const TAKE_LOCK: &str = "acquire a lock";
+
 /// A held lock. It excludes the locks of the same name that `etcdctl lock` and etcd's clients take.
 ///
 /// No lock can stop a holder that was paused past its lease from acting when it resumes. Protect writes to the same
@@ -40,7 +42,7 @@ impl Table {
     /// # Errors
     /// [`TableError::LockLost`] if the caller's lease ends, or its key is deleted, while it waits.
     pub async fn lock(&self, name: &str, ttl: Duration) -> Result<Lock, TableError> {
-        self.acquire(name, Bytes::new(), ttl).await
+        self.acquire(TAKE_LOCK, name, Bytes::new(), ttl).await
     }
 
     /// Takes the lock `name` if it has no holder, and otherwise returns `None`.
@@ -62,7 +64,7 @@ impl Table {
         ttl: Duration,
         give_up: impl Future<Output = ()>,
     ) -> Result<Option<Lock>, TableError> {
-        let contender = self.enqueue(name, Bytes::new(), ttl).await?;
+        let contender = self.enqueue(TAKE_LOCK, name, Bytes::new(), ttl).await?;
         if contender.predecessor().await?.is_none() {
             return Ok(Some(contender));
         }
@@ -77,15 +79,28 @@ impl Table {
         }
     }
 
-    /// Joins the queue of `name` with a key that holds `value`, and waits until that key is the first.
-    pub(super) async fn acquire(&self, name: &str, value: Bytes, ttl: Duration) -> Result<Lock, TableError> {
-        let contender = self.enqueue(name, value, ttl).await?;
+    /// Joins the queue of `name` with a key that holds `value`, and waits until that key is the first. `action`
+    /// describes the request in errors.
+    pub(super) async fn acquire(
+        &self,
+        action: &'static str,
+        name: &str,
+        value: Bytes,
+        ttl: Duration,
+    ) -> Result<Lock, TableError> {
+        let contender = self.enqueue(action, name, value, ttl).await?;
         contender.wait_for_turn().await?;
         Ok(contender)
     }
 
     /// Writes a contender's key. The returned lock is not held yet.
-    async fn enqueue(&self, name: &str, value: Bytes, ttl: Duration) -> Result<Lock, TableError> {
+    async fn enqueue(
+        &self,
+        action: &'static str,
+        name: &str,
+        value: Bytes,
+        ttl: Duration,
+    ) -> Result<Lock, TableError> {
         let lease = Box::pin(self.lease(ttl)).await?;
         let key = format!("{name}/{}", lease.id());
         let txn = Txn::new()
@@ -93,13 +108,12 @@ impl Table {
             .then(Operation::put_with_lease(&key, value, lease.id()))
             .otherwise(Operation::get(KeyRange::key(&key)));
         // A second attempt finds the key that the first one wrote.
-        let outcome =
-            match self.execute("join the waiting list of a lock or election", Resend::Always, txn).await {
-                Err(TableError::LeaseEnded { table }) => {
-                    return Err(TableError::LockLost { table, name: name.to_owned() });
-                }
-                result => result?,
-            };
+        let outcome = match self.execute(action, Resend::Always, txn).await {
+            Err(TableError::LeaseEnded { table }) => {
+                return Err(TableError::LockLost { table, name: name.to_owned() });
+            }
+            result => result?,
+        };
         let written = outcome.revision;
         let token = outcome.into_entry().map_or(written, |entry| entry.create_revision);
         tokio::spawn(self.clone().end_lease_on_delete(key.clone(), token, lease.expiry.clone()));

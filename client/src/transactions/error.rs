@@ -19,8 +19,8 @@ pub enum TransactionError {
     Fenced { transactional_id: String },
     /// The brokers aborted the transaction, because it exceeded its timeout or because an operator asked them to.
     #[error(
-        "the transaction was aborted, because it exceeded its timeout of {} or an operator aborted it: repeat it in \
-         a new transaction",
+        "the transaction was aborted. If it was open for longer than {}, it timed out: repeat it with less \
+         work, or raise TransactionConfig::timeout. Otherwise an operator aborted it",
         format_duration(*timeout)
     )]
     TimedOut {
@@ -40,9 +40,9 @@ pub enum TransactionError {
     /// The commit got no definite answer. The transaction is either committed in all its partitions, or is aborted in
     /// all of them before the next one begins.
     #[error(
-        "whether the transaction was committed is unknown, so repeating it could duplicate its records. \
-         Call `begin`, which makes the outcome final, then look for the records with a read_committed \
-         consumer. Cause: {}",
+        "the transaction may or may not have been committed, so repeating it could duplicate its records. If \
+         it is still open, the next `begin` aborts it. After `begin` succeeds, look for the records with a \
+         read_committed consumer. Cause: {}",
         cause_only(last_failure)
     )]
     OutcomeUnknown {
@@ -50,11 +50,24 @@ pub enum TransactionError {
         last_failure: String,
     },
     /// The coordinator rejected a request to initialise the producer or to abort, or did not answer in time.
-    #[error(transparent)]
+    #[error("{}", request_failure(.0))]
     Request(AdminError),
     /// A pipeline's consumer failed.
     #[error(transparent)]
     Consume(#[from] GroupConsumeError),
+}
+
+/// Explains a failure to initialise or to abort. After a timeout, the application has no state to check first.
+fn request_failure(error: &AdminError) -> String {
+    match error {
+        AdminError::TimedOut { question, waited, last_failure, .. } => format!(
+            "the request to {question} timed out after {}. {}. Last attempt: {}",
+            format_duration(*waited),
+            if question.starts_with("abort") { "The next `begin` retries the abort" } else { "Try again" },
+            cause_only(last_failure)
+        ),
+        other => other.to_string(),
+    }
 }
 
 /// The first failure within a transaction.
@@ -92,6 +105,8 @@ impl AbortCause {
                 "topic `{topic}` partition {partition} did not acknowledge a record. Last attempt: {}",
                 cause_only(last_failure)
             ),
+            Self::Offsets(error) => error.brief(),
+            Self::Commit(error) => error.brief(),
             other => other.to_string(),
         }
     }

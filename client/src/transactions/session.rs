@@ -145,7 +145,7 @@ impl ProducerSession {
             }
             Err(failure) => failure,
         };
-        let (last_failure, cause) = (failure.error.to_string(), AbortCause::Commit(failure.error));
+        let (last_failure, cause) = (failure.error.brief(), AbortCause::Commit(failure.error));
         let error = match cause.is_fencing() {
             true => {
                 let resumed = self.resume().await;

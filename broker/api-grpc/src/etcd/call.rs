@@ -72,9 +72,8 @@ impl TableCall {
             None if is_of_etcd => broker.tables.options.etcd_table.clone(),
             None => {
                 return Err(Status::invalid_argument(format!(
-                    "this is Raftline's gRPC port, not its etcd port. Connect to the address that the \
-                     broker's --etcd flag sets. To use this port, name a table from `raftline table list` \
-                     in the header {TABLE_HEADER}"
+                    "etcd clients must connect to the etcd port, which the broker's --etcd flag sets. This is \
+                     the gRPC port, for Raftline's own clients, which send the header {TABLE_HEADER}"
                 )));
             }
         };
@@ -87,7 +86,7 @@ impl TableCall {
             }
             found => found,
         };
-        let group = found.map_err(|error| errors::of_opening(&name, error))?;
+        let group = found.map_err(|error| errors::of_opening(&name, TableKind::Etcd, error))?;
         let requires_leader = headers.get("hasleader").is_some_and(|value| value == "true");
         Ok((Self { broker: Arc::clone(broker), context, group, name, needs, requires_leader }, message))
     }
@@ -175,7 +174,7 @@ impl TableCall {
                 return errors::of_table(TableError::Unavailable);
             }
         }
-        errors::of_opening(&self.name, OpenError::Topic(TopicError::Unknown))
+        errors::of_opening(&self.name, TableKind::Etcd, OpenError::Topic(TopicError::Unknown))
     }
 
     fn translated(&self, refusal: Status) -> Status {

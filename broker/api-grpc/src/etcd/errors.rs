@@ -6,6 +6,7 @@ use raftline_machines::tables::TableError;
 use raftline_proto::ERROR_DETAIL_HEADER;
 use raftline_services::cluster::{Reason, TopicError};
 use raftline_services::tables::OpenError;
+use raftline_shard::topic_configs::tables::TableKind;
 use raftline_shard::types::DisplayName;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
@@ -34,7 +35,7 @@ pub(super) fn of_table(error: TableError) -> Status {
         TableError::Unavailable => (
             Code::Unavailable,
             NO_LEADER,
-            "the table has no leader that can serve requests, so this one had no effect. If retries fail \
+            "the request had no effect, because the table has no working leader. If retries fail \
              too, run `raftline cluster health`",
         ),
         TableError::EmptyKey => invalid("etcdserver: key is not provided", "a key must not be empty"),
@@ -61,9 +62,11 @@ pub(super) fn of_table(error: TableError) -> Status {
             "etcdserver: duplicate key given in txn request",
             "a transaction may write each key only once",
         ),
-        TableError::InvalidSort => {
-            invalid("etcdserver: invalid sort option", "the sort order or sort target is unknown")
-        }
+        TableError::InvalidSort => invalid(
+            "etcdserver: invalid sort option",
+            "sort_order must be NONE, ASCEND or DESCEND, and sort_target must be KEY, VERSION, CREATE, MOD \
+             or VALUE",
+        ),
         TableError::Compacted => (
             Code::OutOfRange,
             "etcdserver: mvcc: required revision has been compacted",
@@ -105,7 +108,7 @@ pub(super) fn of_table(error: TableError) -> Status {
         ),
         TableError::ChangeTooLarge => invalid(
             TOO_LARGE,
-            "it changes too much data at once. Delete smaller ranges, or write fewer keys per request. The \
+            "too much data would change at once. Delete smaller ranges, or write fewer keys per request. The \
              limit is 10 MiB, including 100 bytes of overhead per key",
         ),
         TableError::LeaseFull => invalid(
@@ -114,39 +117,42 @@ pub(super) fn of_table(error: TableError) -> Status {
              key names, including 100 bytes of overhead per key",
         ),
         TableError::ResponseTooLarge => {
-            let text = "the response would exceed 64 MiB: set a limit, or read a smaller range";
+            let text = "the response would exceed 64 MiB. Set a limit, or read a smaller range";
             exhausted(text, text)
         }
     };
     status(code, text, explanation)
 }
 
-pub(crate) fn of_opening(name: &str, error: OpenError) -> Status {
+pub(crate) fn of_opening(name: &str, kind: TableKind, error: OpenError) -> Status {
     let shown = DisplayName(name);
+    let (needed, flag) = if kind.is_redis() { ("a Redis", " --redis") } else { ("an etcd", "") };
     match error {
         OpenError::NotATable => status(
             Code::FailedPrecondition,
             "etcdserver: not capable",
             &format!(
-                "`{shown}` is an ordinary topic, or the wrong kind of table. Redis commands need a Redis \
-                 table; other requests need an etcd table. `raftline table list` shows the tables and their \
+                "`{shown}` exists, but is not {needed} table. `raftline table list` shows the tables and their \
                  kinds"
             ),
         ),
         OpenError::Topic(TopicError::Unknown) => status(
             Code::NotFound,
             "etcdserver: table not found",
-            &format!("there is no table `{shown}`: create it with `raftline table create`"),
+            &format!("there is no table `{shown}`: create it with `raftline table create {shown}{flag}`"),
         ),
         // Only an operator can fix these, and etcd has no text for them.
         OpenError::Topic(TopicError::Refused(refused))
             if !matches!(refused.reason, Reason::NotLeader | Reason::Busy | Reason::OutcomeUnknown) =>
         {
-            let hint = match refused.reason {
-                Reason::InvalidReplication => ". For fewer replicas, lower --default-replication",
-                _ => "",
+            let cause = match refused.reason {
+                Reason::InvalidReplication => {
+                    "too few brokers can take its replicas. Add or uncordon a broker, or restart the brokers \
+                     with a lower --default-replication"
+                }
+                _ => &refused.text,
             };
-            let text = format!("table `{shown}` cannot be created. Cause: {}{hint}", refused.text);
+            let text = format!("the table `{shown}`, which stores the etcd keys, cannot be created: {cause}");
             status(Code::FailedPrecondition, &text, &text)
         }
         OpenError::Topic(why) => status(Code::Unavailable, NO_LEADER, &no_topic(name, why).message),

@@ -58,7 +58,7 @@ pub(super) fn refusal(group: &str, found: &GroupError) -> Error {
                  again with the epoch that it returns"
             ),
         ),
-        GroupError::GroupMaxSizeReached | GroupError::InvalidCommitOffsetSize => {
+        GroupError::GroupMaxSizeReached(_) | GroupError::InvalidCommitOffsetSize(_) => {
             error(ErrorCode::LimitExceeded, format!("group `{group}`: {}", found.message()))
         }
         GroupError::UnknownServerError
@@ -102,7 +102,7 @@ pub(super) fn other_protocol(group: &str) -> Error {
     error(
         ErrorCode::GroupTypeMismatch,
         format!(
-            "group `{}` uses Kafka's classic group protocol: stop its classic members and try again, or use \
+            "group `{}` uses Kafka's classic group protocol. Stop its classic members and try again, or use \
              another group",
             display_name(group)
         ),

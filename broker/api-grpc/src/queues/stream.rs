@@ -133,7 +133,7 @@ impl<'a> Consumer<'a> {
     async fn admit(self, context: &mut Arc<RequestContext>) -> Result<Admitted, Status> {
         let admission = &self.broker.admission;
         if context.has_expired(&self.broker.clock) {
-            return Err(Status::unavailable(errors::login_expired().message));
+            return Err(Status::unavailable(errors::LOGIN_EXPIRED));
         }
         admission
             .require(context, Operation::Read, Resource::group(self.group))
@@ -234,8 +234,11 @@ impl<'a> Consumer<'a> {
                 let Err(why) = applied.durable().await else { continue };
                 let mut error = share_error(why);
                 if was_applied && error.code() != ErrorCode::TimedOut {
-                    let why = "the partition's leader changed before the acknowledgement was confirmed, so the \
-                         records may be delivered again";
+                    let why = format!(
+                        "the partition's leader changed before the acknowledgement was confirmed. {}: the \
+                         records may be delivered again",
+                        errors::OUTCOME_UNKNOWN
+                    );
                     error = errors::error(ErrorCode::LeadershipLost, why);
                 }
                 failures.push(failure(partition, offsets, error));
@@ -258,7 +261,7 @@ impl<'a> Consumer<'a> {
         let topic = self.broker.view.with_image(|image| image.topics.get(id).cloned()).ok_or_else(|| {
             errors::error(
                 ErrorCode::UnknownTopicOrPartition,
-                format!("this broker knows no topic with id {id}"),
+                format!("the topic was deleted, or is too new for this broker to know. Its id is {id}"),
             )
         })?;
         let allowed = self.broker.admission.require(context, Operation::Read, Resource::topic(&topic.name));

@@ -99,8 +99,8 @@ async fn refresh(view: ConsoleView, viewer: &Viewer, query: &mut ViewQuery) -> R
     let (broker, mut context) = (&viewer.broker, Arc::clone(&viewer.context));
     let _admitted = broker.admission.admit_after_throttle(&mut context).await.map_err(|_| {
         unavailable(
-            "this page stopped updating, because custom code in this broker denied the request. ACLs are \
-             not the cause. Ask the broker's administrator why, then reload the page",
+            "this page stopped updating, because the application that embeds this broker denied its refresh \
+             request. Changing ACLs will not help. Ask the broker's administrator, then reload the page",
         )
     })?;
     broker.admission.require_declared(&context, viewer.right, None)?;

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use raftline_proto::access::{Operation, QuotaKind};
 use raftline_proto::batch::{BatchError, BatchHeader, BatchView, Codec};
 use raftline_proto::ids::NodeId;
-use raftline_services::inquiry::{BrowseFrom, Inquiry};
+use raftline_services::inquiry::{BrowseFrom, Inquiry, OTHER_VERSION};
 use raftline_services::inspection::excerpts::Excerpt;
 use serde::Serialize;
 use serde_json::json;
@@ -279,7 +279,10 @@ async fn scan_first(
         "the partition has no leader. Try again shortly. If this persists, run `raftline cluster health`",
     )?;
     let (excerpts, batches): (Vec<Result<Excerpt, String>>, _) =
-        viewer.broker.inspection.inquire(leader, inquiry).await?;
+        viewer.broker.inspection.inquire(leader, inquiry).await.map_err(|why| match &*why {
+            OTHER_VERSION => super::writes::other_version(leader),
+            _ => why,
+        })?;
     if !(1..=scans.len()).contains(&excerpts.len()) {
         return Err(
             "internal error. Reload the page. If this repeats, please report it with `raftline debug \
@@ -323,7 +326,7 @@ impl PartitionScan {
         broker.admission.throttle(broker.admission.charge(&viewer.context, QuotaKind::Fetch, bytes)).await;
         let is_light = bytes <= SCANNED_IN_PLACE_BYTES_MAX && batches.iter().all(|it| is_uncompressed(it));
         let scan = move || {
-            self.take(&batches).map_err(|error| format!("at offset {}: {error}", self.next))?;
+            self.take(&batches).map_err(|error| format!("at offset {}: {error:#}", self.next))?;
             self.is_at_end = self.next >= offsets.end.min(self.up_to);
             Ok(self)
         };

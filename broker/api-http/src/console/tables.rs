@@ -231,7 +231,15 @@ async fn ask(
             "the table could not be read, because no leader of it answered. Try again. If this persists, run \
              `raftline cluster health`",
         ),
-        _ => unavailable(format!("the table could not be read ({}): try again", error.as_str_name())),
+        TableError::ResponseTooLarge => unavailable(
+            "the table could not be read, because the matching keys and values exceed 64 MiB. Filter by a \
+             longer key prefix",
+        ),
+        _ => unavailable(format!(
+            "the table could not be read. Reload the page. If this repeats, please report the error code {} \
+             with `raftline debug bundle`",
+            error.as_str_name()
+        )),
     })
 }
 

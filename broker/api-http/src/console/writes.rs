@@ -145,12 +145,17 @@ async fn forward<T: DeserializeOwned>(
 ) -> Result<T, WriteFailure> {
     let answer = viewer.broker.inspection.inquire(leader, write).await;
     answer.map(|(outcome, _)| outcome).map_err(|why| match &*why {
-        OTHER_VERSION => WriteFailure::Rejected(format!(
-            "the partition's leader, broker {leader}, runs another version of Raftline, which is \
-             incompatible with this request. Try again when all brokers run the same version"
-        )),
+        OTHER_VERSION => WriteFailure::Rejected(other_version(leader)),
         _ => WriteFailure::Unknown,
     })
+}
+
+/// Explains [`OTHER_VERSION`], whose text brokers match on.
+pub(super) fn other_version(leader: NodeId) -> String {
+    format!(
+        "the partition's leader, broker {leader}, runs another version of Raftline, which is incompatible \
+         with this request. Try again when all brokers run the same version"
+    )
 }
 
 fn find_partition(topic: &TopicImage, index: usize) -> Result<&PartitionRecord, HttpError> {
