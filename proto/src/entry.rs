@@ -340,15 +340,19 @@ const fn kind_description(kind: EntryKind) -> &'static str {
     }
 }
 
-/// Reports an entry whose contents are invalid, with the advice first and the technical detail last.
-fn corrupt(formatter: &mut core::fmt::Formatter<'_>, detail: core::fmt::Arguments<'_>) -> core::fmt::Result {
-    write!(
-        formatter,
-        "the entry is corrupt and cannot be read. See docs/recovery.md, and please report this with \
-         `raftline debug bundle` (detail for developers: {detail})"
-    )
+impl EntryError {
+    /// Returns the operator's next step if an entry with a correct checksum cannot be decoded.
+    #[must_use]
+    pub const fn advice(&self) -> &'static str {
+        match self {
+            Self::Version { .. } | Self::Kind { .. } => crate::payload::UPGRADE_ADVICE,
+            Self::Payload { reason, .. } => reason.advice(),
+            _ => crate::payload::BUG_ADVICE,
+        }
+    }
 }
 
+/// States only the cause, because the next step depends on where the entry came from and on its checksum.
 impl core::fmt::Display for EntryError {
     fn fmt(&self, formatter: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
         match self {
@@ -357,17 +361,14 @@ impl core::fmt::Display for EntryError {
                 write!(formatter, "an entry is incomplete, with {available} bytes where {needed} are needed")
             }
             Self::Magic { .. } => write!(formatter, "found unrecognisable bytes where an entry should start"),
-            Self::Version { found } => write!(
-                formatter,
-                "an entry has the unknown format version {found}, which a newer Raftline may have written"
-            ),
+            Self::Version { found } => write!(formatter, "an entry has the unknown format version {found}"),
             Self::Kind { found } => {
-                write!(formatter, "an entry's header is corrupt, with the unknown entry type {found}")
+                write!(formatter, "an entry has the unknown type {found}")
             }
             Self::Id { found } => {
                 write!(
                     formatter,
-                    "an entry's header is corrupt: index {} with term {} is not possible",
+                    "an entry has index {} and term {}, which is impossible",
                     found.index, found.term
                 )
             }
@@ -375,33 +376,18 @@ impl core::fmt::Display for EntryError {
                 write!(formatter, "an entry has the impossible size of {found} bytes")
             }
             Self::RecordCount { found, .. } => {
-                write!(
-                    formatter,
-                    "an entry's header is corrupt: an entry of its type cannot have {found} records"
-                )
+                write!(formatter, "an entry claims {found} records, which is impossible for its type")
             }
             Self::Crc { stored, computed } => {
                 write!(formatter, "checksum mismatch: {stored:08x} stored, {computed:08x} computed")
             }
-            // These reasons point to a newer format rather than to corruption, and include their own advice.
-            Self::Payload {
-                reason:
-                    reason @ (PayloadError::Version { .. }
-                    | PayloadError::Tag { .. }
-                    | PayloadError::Command { .. }
-                    | PayloadError::TrimReason { .. }),
-                ..
-            } => write!(formatter, "{reason}"),
-            Self::Payload { kind, reason } => {
-                corrupt(formatter, format_args!("in {}, {reason}", kind_description(*kind)))
-            }
-            Self::Batch(reason) => corrupt(formatter, format_args!("{reason:#}")),
-            Self::Stamp { id, what, header, batch } => corrupt(
+            Self::Payload { reason, .. } if reason.is_newer_format() => write!(formatter, "{reason}"),
+            Self::Payload { kind, reason } => write!(formatter, "in {}, {reason}", kind_description(*kind)),
+            Self::Batch(reason) => write!(formatter, "{reason:#}"),
+            Self::Stamp { id, what, header, batch } => write!(
                 formatter,
-                format_args!(
-                    "the header at index {} has {what} {header}, but its batch has {batch}",
-                    id.index
-                ),
+                "the header at index {} has {what} {header}, but its batch has {batch}",
+                id.index
             ),
         }
     }

@@ -51,6 +51,7 @@ mod schemas;
 mod tags;
 
 pub use error::PayloadError;
+pub(crate) use error::{BUG_ADVICE, UPGRADE_ADVICE};
 
 use crate::cursor::{Reader, Writer};
 use crate::ids::{

@@ -251,10 +251,7 @@ fn commands_match_the_layout() {
     }
     assert_eq!(Command::decode(&[2, 0, 2, 5, 0, 0, 0, 0, 0, 0, 0]), Err(PayloadError::Version { found: 2 }));
     let unknown = Command::decode(&[1, 0, 7]).unwrap_err();
-    assert_eq!(
-        unknown.to_string(),
-        "the data is in a newer format that this version cannot read (command type 7). Run a newer Raftline"
-    );
+    assert_eq!(unknown.to_string(), "a command has the unknown type 7");
 }
 
 #[test]

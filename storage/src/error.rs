@@ -6,8 +6,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 /// The operator advice that is appended to messages about a corrupt log.
-pub const CORRUPTION_ADVICE: &str = "Check the disk for faults. If other replicas exist, Raftline \
-    automatically repairs this one from them. Otherwise restore an intact copy of the log, and restart the \
+pub const CORRUPTION_ADVICE: &str = "Check the disk for faults. If other replicas exist, a running broker \
+    repairs the log from them automatically. Otherwise restore an intact copy of the log, and restart the \
     broker";
 
 /// The reason why a log could not be opened. Nothing on disk was changed.
@@ -22,10 +22,7 @@ pub enum OpenError {
     },
     /// Bytes that were known to be durable are corrupt or missing. They are not truncated, because they may have been
     /// acknowledged.
-    #[error(
-        "{}: damaged at byte {at}, in data that was already fsynced ({reason}). {CORRUPTION_ADVICE}",
-        file.display()
-    )]
+    #[error("{}, in data that was already fsynced: {reason}. {CORRUPTION_ADVICE}", damaged_place(file, *at, reason))]
     Corrupt {
         /// The corrupt segment file, or the log's directory if a segment is missing.
         file: PathBuf,
@@ -49,10 +46,9 @@ pub enum OpenError {
         known: u16,
     },
     /// The directory belongs to another group: it was moved or copied.
-    #[error("{}: this segment comes from another partition's log (it belongs to Raft group {found}, not to \
-        Raft group {expected}). Log directories were mixed up. Stop the broker, and replace the directory \
-        that holds this file with the original one. If the original is lost, just move the wrong directory \
-        away, and the broker rebuilds the replica", file.display())]
+    #[error("{} belongs to another partition, so log directories were mixed up: the directory of Raft group \
+        {expected} holds the log of Raft group {found}. Stop the broker, and put the right directory back. If \
+        that directory is lost, move the wrong one away, and the broker rebuilds the replica", file.display())]
     WrongGroup {
         file: PathBuf,
         /// The group whose log was being opened.
@@ -102,8 +98,7 @@ pub enum Damage {
     Header(#[from] HeaderError),
     /// The segment continues after an entry that the log lacks, so an earlier segment is missing or corrupt.
     #[error(
-        "the gap is just before this file: an earlier segment is missing or corrupt, so the log lacks \
-         entry {} of term {}",
+        "an earlier segment is missing or corrupt, so the log lacks entry {} of term {}",
         previous.index, previous.term
     )]
     Detached {
@@ -200,7 +195,7 @@ pub enum CompactionError {
     #[error("{}: {source}", file.display())]
     Io { file: PathBuf, source: io::Error },
     /// An input segment is corrupt.
-    #[error("{}: damaged at byte {at} ({reason}). {CORRUPTION_ADVICE}", file.display())]
+    #[error("{} is damaged at byte {at}: {reason}. {CORRUPTION_ADVICE}", file.display())]
     Corrupt {
         file: PathBuf,
         /// The offset within the file.
@@ -242,7 +237,7 @@ pub enum ReadError {
     #[error("{}: {source}", file.display())]
     Io { file: PathBuf, source: io::Error },
     /// Written bytes cannot be read: the file is missing or was shortened, or a sector is bad.
-    #[error("{}: cannot be read from byte {at} on: {}", file.display(), without_path(file, source))]
+    #[error("cannot read {} at byte {at}: {}", file.display(), without_path(file, source))]
     Unreadable {
         file: PathBuf,
         /// The offset within the file.
@@ -252,7 +247,7 @@ pub enum ReadError {
         source: io::Error,
     },
     /// The bytes failed verification and are not served.
-    #[error("{}: damaged at byte {at} ({reason})", file.display())]
+    #[error("{} is damaged at byte {at}: {reason}", file.display())]
     Corrupt {
         file: PathBuf,
         /// The offset within the file.
@@ -274,6 +269,14 @@ impl ReadError {
     }
 }
 
+/// Says where a log is damaged. After a gap, the named file itself is intact.
+fn damaged_place(file: &Path, at: u64, reason: &Damage) -> String {
+    match reason {
+        Damage::Detached { .. } => format!("the log has a gap before {}", file.display()),
+        _ => format!("{} is damaged at byte {at}", file.display()),
+    }
+}
+
 /// Returns the error's message without its leading file name.
 fn without_path(file: &Path, said: &io::Error) -> String {
     let said = said.to_string();
@@ -291,7 +294,7 @@ mod tests {
         for said in ["/d/1.segment: too short", "too short"] {
             let (file, source) = (file.clone(), io::Error::other(said));
             let shown = ReadError::Unreadable { file, at: 64, position, source }.to_string();
-            assert_eq!(shown, "/d/1.segment: cannot be read from byte 64 on: too short");
+            assert_eq!(shown, "cannot read /d/1.segment at byte 64: too short");
         }
     }
 }

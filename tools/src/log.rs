@@ -110,12 +110,13 @@ fn dump_entries(
     let entries = log.replay(Index(args.from));
     for entry in entries.take(args.number.unwrap_or(usize::MAX)) {
         let (header, payload) = entry?;
-        let info = EntryInfo::decode(header, &payload)
-            .map_err(|error| anyhow::anyhow!("{}: {error}", entry_name(&header)))?;
+        let info = EntryInfo::decode(header, &payload).map_err(|error| {
+            anyhow::anyhow!("cannot decode {}. {}. Detail: {error}", entry_name(&header), error.advice())
+        })?;
         let has_records =
             matches!(info.body, EntryBody::Data(batch) if !matches!(batch.role, BatchRole::Marker(_)));
         let view = has_records.then(|| BatchView::open(&payload)).transpose();
-        let view = view.map_err(|error| anyhow::anyhow!("{}: {error}", entry_name(&header)))?;
+        let view = view.map_err(|error| anyhow::anyhow!("{}: {error:#}", entry_name(&header)))?;
         match common.output {
             OutputFormat::Json => {
                 let mut document = entry_json(&header, &info.body);
@@ -165,8 +166,8 @@ fn entry_text(header: &EntryHeader, body: &EntryBody, view: Option<&BatchView>) 
         EntryBody::NoOp => format!("{place} no-op"),
         EntryBody::Data(BatchInfo { role: BatchRole::Marker(marker), producer: Some(producer), .. }) => {
             format!(
-                "{place} offset {}, {} marker of producer {} (epoch {}), transaction number {}, \
-                 coordinator epoch {}",
+                "{place} offset {}, {} marker of producer {} (epoch {}), transaction number {} of its \
+                 transactional id, coordinator epoch {}",
                 header.base_offset,
                 outcome_name(marker.outcome),
                 producer.id,
@@ -212,10 +213,12 @@ fn entry_text(header: &EntryHeader, body: &EntryBody, view: Option<&BatchView>) 
             )
         }
         EntryBody::Command(command) => format!("{place} {}", command_text(command)),
-        EntryBody::Gap { offsets: 0 } => format!("{place} dropped by compaction"),
+        EntryBody::Gap { offsets: 0 } => {
+            format!("{place} placeholder for a removed entry that held no records")
+        }
         EntryBody::Gap { offsets } => {
             let last = header.base_offset + u64::from(offsets - 1);
-            format!("{place} offsets {} to {last} dropped by compaction", header.base_offset)
+            format!("{place} offsets {} to {last} dropped by topic compaction", header.base_offset)
         }
     }
 }
@@ -230,8 +233,9 @@ const fn outcome_name(outcome: Outcome) -> &'static str {
 fn command_text(command: &Command) -> String {
     match command {
         Command::Compact { through, end_offset, tombstones_before, start_offset } => format!(
-            "compact the records below offset {end_offset} (through entry {through}), and remove \
-             tombstones below offset {tombstones_before}; log start offset {start_offset}"
+            "command for the replicas to compact the records below offset {end_offset} (those in entries up \
+             to {through}), and to remove tombstones below offset {tombstones_before}; log start offset \
+             {start_offset}"
         ),
         Command::TrimTo { offset, reason } => {
             let why = match reason {
@@ -239,10 +243,10 @@ fn command_text(command: &Command) -> String {
                 TrimReason::Age => "retention.ms",
                 TrimReason::Size => "retention.bytes",
             };
-            format!("delete the records below offset {offset} ({why})")
+            format!("command for the replicas to delete the records below offset {offset} ({why})")
         }
         Command::Producers { producers } if producers.is_empty() => {
-            "snapshot of idempotent producers: none".to_owned()
+            "snapshot of idempotent producers, which lists no producer".to_owned()
         }
         Command::Producers { producers } => {
             let describe = |producer: &ProducerState| {
@@ -384,7 +388,7 @@ fn dump_segments(common: &GlobalOptions, place: &LogLocation) -> anyhow::Result<
                     (false, _) => "obsolete".into(),
                     (true, None) => "in use".into(),
                     (true, Some(through)) => {
-                        format!("in use, records compacted by key through Raft index {through}")
+                        format!("in use, compacted up to Raft index {through}")
                     }
                 },
             ]

@@ -15,7 +15,7 @@ use raftline_storage::{
     quarantine_strays, repair_with_snapshot,
 };
 
-use super::{Environment, Executor, log_options};
+use super::{Environment, Executor, Names, log_options};
 use crate::limits;
 use crate::payload::Payload;
 
@@ -104,6 +104,7 @@ impl<D: Disk> Executor<D> {
             disk: self.disk.clone(),
             dir: self.group_dir(group),
             group,
+            names: self.logs.names.clone(),
             options: log_options(config),
             floor: self.state.get(group).floor,
             committed: self.state.get(group).commit_hint,
@@ -268,7 +269,8 @@ impl<D: Disk> Executor<D> {
                         Err(error) => {
                             let reason = format!(
                                 "failed to decode the list of replicas that is stored at the start of the \
-                                 log: {error}"
+                                 log. {}. Detail: {error}",
+                                error.advice()
                             );
                             self.fail(group, FailureCause::Other, reason, outside, answers);
                             continue;
@@ -344,6 +346,7 @@ pub struct OpenJob<D: Disk> {
     disk: D,
     dir: PathBuf,
     group: GroupId,
+    names: Names,
     options: LogOptions,
     floor: Position,
     committed: Index,
@@ -353,7 +356,7 @@ impl<D: Disk> OpenJob<D> {
     /// Opens the log on the calling thread.
     #[must_use]
     pub fn run(self) -> OpenedLog<D> {
-        let Self { disk, dir, group, options, floor, committed } = self;
+        let Self { disk, dir, group, names, options, floor, committed } = self;
         let open = || Log::open(disk.clone(), &dir, group, options, floor);
         let mut result = open();
         if result.as_ref().is_err_and(may_be_stray_file)
@@ -361,17 +364,17 @@ impl<D: Disk> OpenJob<D> {
             && !files.is_empty()
         {
             let files: Vec<_> = files.iter().map(|file| file.display().to_string()).collect();
-            tracing::warn!(%group, dir = %dir.display(), files = %files.join(", "),
+            tracing::warn!(partition = names(group), %group, dir = %dir.display(), files = %files.join(", "),
                 "the broker moved files out of a partition's directory, because they do not belong to its \
                  log. `files` lists their new paths. You can delete those files");
             result = open();
         }
         for _ in 0..MENDED_MAX {
             let Err(OpenError::Corrupt { file, at, reason, .. }) = &result else { break };
-            let error = format!("{}: damaged at byte {at} ({reason})", file.display());
+            let error = format!("{} is damaged at byte {at}: {reason}", file.display());
             let Ok(Some(mended)) = repair_with_snapshot(&disk, &dir, group, committed) else { break };
             tracing::warn!(
-                %group, %error, dropped = %mended,
+                partition = names(group), %group, error, dropped = mended.to_string(),
                 "dropped a corrupt part of the log. Nothing is lost, because the rest of the log holds the \
                  same information. Check the disk"
             );
@@ -411,7 +414,8 @@ impl ReplayBudget {
             let (index, term) = (header.id.index, header.id.term);
             let reason = format!(
                 "log entry {index} of term {term} has a valid checksum but cannot be \
-                decoded: {error}"
+                decoded. {}. Detail: {error}",
+                error.advice()
             );
             ReplayError::Broken(FailureCause::Other, reason)
         })

@@ -120,7 +120,7 @@ pub fn answered<M: Machine>(
         }
         OutReply::Fetched(found) => {
             if let Err(error) = with_records(&found, &mut pass) {
-                pass(LogReply::Unreadable(error.to_string()));
+                pass(LogReply::Unreadable(format!("{error:#}")));
             }
         }
         OutReply::Snapshot { state, offset, is_last } => {

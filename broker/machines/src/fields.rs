@@ -276,8 +276,7 @@ impl From<CursorError> for RecordError {
 pub(crate) fn unreadable(detail: impl fmt::Display) -> alloc::string::String {
     alloc::format!(
         "its stored data is corrupt or comes from a newer Raftline. If other brokers run a newer version, \
-         upgrade this one. Otherwise report this with `raftline debug bundle` (detail for developers: \
-         {detail})"
+         upgrade this one. Otherwise report this with `raftline debug bundle`. Detail: {detail}"
     )
 }
 

@@ -75,8 +75,8 @@ impl PeerProof {
     fn rejection_reason(self, claimed: NodeId) -> Option<String> {
         match self {
             Self::Node(certified) if certified != claimed => Some(format!(
-                "the connecting broker's certificate belongs to broker {certified}. Give \
-                    broker {claimed} its own certificate, or correct its --node-id"
+                "broker {claimed} presented the certificate of broker {certified}. Give broker {claimed} its \
+                 own certificate, or correct its --node-id"
             )),
             Self::Missing => Some(Self::MISSING.to_owned()),
             Self::Node(_) | Self::AnyNode | Self::NotNeeded => None,
@@ -155,9 +155,10 @@ impl PeerService {
             Some(Frame::Hello(hello)) => self.check_hello(hello, proof).await?,
             Some(Frame::Batch(_)) | None => Err(Refusal {
                 reason: RefusalReason::Malformed.into(),
-                message: "a connection between brokers was refused, because it did not begin with a \
-                    handshake (hello). Run the same version of Raftline on all brokers"
-                    .to_owned(),
+                message:
+                    "the connecting side did not identify itself. If it is a broker, run the same version \
+                    of Raftline on all brokers"
+                        .to_owned(),
             }),
         };
         let (sender, verdicts) = mpsc::channel(2);
@@ -190,9 +191,9 @@ impl PeerService {
         let address = address.map(|address| address.to_string()).unwrap_or_default();
         if refusal.reason() == RefusalReason::UnknownNode {
             // Only a warning, since every joining broker is briefly unknown.
-            tracing::warn!(%address, reason = %refusal.message, "refused a connection from another broker");
+            tracing::warn!(%address, reason = %refusal.message, "an incoming broker handshake failed");
         } else {
-            tracing::error!(%address, reason = %refusal.message, "refused a connection from another broker");
+            tracing::error!(%address, reason = %refusal.message, "an incoming broker handshake failed");
         }
     }
 
@@ -350,15 +351,11 @@ async fn receive(
                         continue;
                     }
                     Impact::Replica(group) => {
-                        let reason = format!(
-                            "broker {} sent {malformed}. Run the same version of Raftline on all brokers",
-                            remote.node
-                        );
-                        if dropped.admit(&reason, service.clock.monotonic()) {
+                        let reason = format!("broker {} sent {malformed}", remote.node);
+                        if dropped.admit(&format!("{group} {reason}"), service.clock.monotonic()) {
                             tracing::error!(
                                 partition = service.view.name_of(group), %reason,
-                                "replica closed: this broker took its replica offline, because it cannot \
-                                 decode a log entry from another broker"
+                                "replica closed: this broker took its replica offline"
                             );
                         }
                         service.view.set_failed(group, reason.clone());
@@ -424,10 +421,12 @@ fn check_incarnations(service: &PeerService, remote: Remote, batch: &Batch) -> R
     if pair == (remote.incarnation, ours) {
         return Ok(());
     }
-    let (from, to) = pair;
-    let met = remote.incarnation;
+    let (whose, expected, found) = if pair.0 == remote.incarnation {
+        ("receiver", ours, pair.1)
+    } else {
+        ("sender", remote.incarnation, pair.0)
+    };
     Err(format!(
-        "the data directory ids in its messages changed during the connection (from {met} and {ours} to \
-         {from} and {to})"
+        "a message names the {whose}'s data directory as {found}, but the handshake named it as {expected}"
     ))
 }

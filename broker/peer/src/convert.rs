@@ -51,10 +51,7 @@ pub(crate) enum Malformed {
     Membership { group: GroupId, error: PayloadError },
     #[error("failed to decode the log entries in a message for Raft group {group}: {error}")]
     Entries { group: GroupId, error: EntryError },
-    #[error(
-        "a log entry for Raft group {group} that this version cannot decode, although its checksum is \
-         correct ({error})"
-    )]
+    #[error("a log entry that this broker cannot decode. {}. Detail: {error}", error.advice())]
     NotUnderstood { group: GroupId, error: EntryError },
     #[error("a message for Raft group {group} contains a log entry (index {}, term {}) that belongs to Raft \
          group {addressed}",

@@ -143,7 +143,10 @@ pub fn validator(text: &str, references: &[Reference<'_>]) -> Result<Validator, 
     }
     let registry = registry.prepare()?;
     let built = jsonschema::options().with_draft(draft).with_registry(&registry).build(&schema);
-    built.map_err(|error| SchemaError::Invalid(error.to_string()))
+    built.map_err(|error| match error.instance_path().to_string().as_str() {
+        "" => SchemaError::Invalid(error.to_string()),
+        at => SchemaError::Invalid(format!("the schema has an invalid value at `{at}`: {error}")),
+    })
 }
 
 fn draft_of(schema: &Value) -> Draft {

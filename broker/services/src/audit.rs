@@ -186,7 +186,11 @@ impl AuditLog {
         } else {
             (!why.is_empty()).then(|| format!("{why:.255}"))
         };
-        tracing::warn!(why, %event, "{summary}{omitted}");
+        // A failed login has no principal yet, so name the user that the client claimed to be.
+        let user =
+            resource.strip_prefix("user:").filter(|_| action == "login").map(|user| format!("{user:.255}"));
+        let address = request.address.map(tracing::field::display);
+        tracing::warn!(why, user, address, listener = &*request.listener, %event, "{summary}{omitted}");
         self.enqueue(event, outcome);
     }
 

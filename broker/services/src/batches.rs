@@ -37,8 +37,8 @@ pub const SCHEMAS_UNDECIDED: &str = "nothing was appended, because the topic req
     and this broker cannot reach the controller to look up the schemas. Try again";
 
 /// The message for [`BatchRefusal::OverBudget`].
-pub const OVER_BUDGET: &str = "nothing was appended from this batch, because the request's batches \
-    together exceed the broker's limit on decompressed bytes per request. Send this batch again";
+pub const OVER_BUDGET: &str = "this batch was not appended, because earlier batches in the same request used \
+    up the broker's limit on decompressed bytes per request. Send this batch again in a new request";
 
 /// The service that validates produced batches before they are appended.
 pub struct BatchValidator {

@@ -182,8 +182,9 @@ impl Cluster {
                 self.forwarder.forget(node);
                 let status = failed.and_then(Result::err);
                 let status = status.as_ref().map_or("no response", |status| status.message());
-                tracing::debug!(%node, status, "the controller did not respond, so a metadata change may or \
-                    may not have taken effect");
+                tracing::debug!(%node, status, "the controller, broker {node}, did not answer a forwarded \
+                    metadata change, which may or may not have taken effect. No action is needed unless \
+                    this repeats");
                 Err(ControllerError::OutcomeUnknown.into())
             }
         }

@@ -79,7 +79,7 @@ impl Health {
         let stuck = self.view.condition(self.identity.node()).stuck;
         let told = |shard| {
             format!(
-                "shard {shard} is stalled, so the partitions on that thread are not served. Check whether \
+                "a broker thread (shard {shard}) is stalled, so its partitions are not served. Check whether \
                  the disk responds, then restart the broker"
             )
         };
@@ -128,10 +128,13 @@ impl Health {
         let mut warnings = self.security.warnings(self.clock.now().wall);
         warnings.extend(self.tables.warnings());
         if self.audit.is_stalled() {
+            let advice = if (1..ACCESS_LEVEL).contains(&self.view.image().feature_level) {
+                "The cluster's upgrade is not finished: run `raftline cluster upgrade finalize`"
+            } else {
+                "Check that a majority of the topic's replicas is up"
+            };
             warnings.push(format!(
-                "audit events cannot be written to the topic {}, so they are queued in memory. Check that a \
-                 majority of the topic's replicas is up. If the cluster was upgraded from below feature \
-                 level {ACCESS_LEVEL}, finish the upgrade with `raftline cluster upgrade finalize`",
+                "audit events cannot be written to the topic {}, so they are queued in memory. {advice}",
                 AUDIT.name
             ));
         }

@@ -39,8 +39,9 @@ async fn deliver(cluster: Arc<Cluster>, report: ControllerCommand) {
                 tracing::debug!(
                     partition,
                     why = refused.text,
-                    ?report,
-                    "the request to {change} has not reached the controller yet: retrying"
+                    report = change,
+                    "the controller has not accepted a request about a partition's replicas yet. This broker \
+                     retries automatically"
                 );
                 tokio::time::sleep(RETRY_WAIT).await;
             }
@@ -48,9 +49,9 @@ async fn deliver(cluster: Arc<Cluster>, report: ControllerCommand) {
                 tracing::warn!(
                     partition,
                     why = refused.text,
-                    ?report,
-                    "the controller rejected this broker's request to {change}. The request is not \
-                     repeated. Check the partition's replicas with `raftline partition describe`"
+                    report = change,
+                    "the controller rejected a request about a partition's replicas, and this broker does not \
+                     retry. Check with `raftline partition describe` that all replicas are in sync"
                 );
                 return;
             }
@@ -64,7 +65,7 @@ fn describe(cluster: &Cluster, report: &ControllerCommand) -> (Option<String>, &
         ControllerCommand::ReportReplica(RebuildStep { id, index, fate, .. }) => {
             let change = match fate {
                 ReplicaFate::Damaged => "replace a corrupt replica",
-                ReplicaFate::Outdated => "replace an outdated replica",
+                ReplicaFate::Outdated => "replace a replica whose log is too old to catch up",
                 ReplicaFate::Gone => "rebuild a replica",
             };
             (*id, *index, change)

@@ -129,9 +129,8 @@ impl RecoveryCheck {
         let leader = copies.iter().find(|(_, copy)| matches!(copy, CopyState::Readable { leads: true, .. }));
         let reason = match leader.filter(|_| !is_recovering) {
             Some((node, _)) => format!(
-                "broker {node} leads it, and only a partition without a leader needs recovery. The command \
-                 probably could not reach that broker: check the connection from this machine, then run it \
-                 again"
+                "it has a leader, broker {node}, and needs no recovery. If the partition looks unavailable \
+                 from this machine, check the connection to broker {node}"
             ),
             None => better_copy(&copies, survivor)?,
         };
@@ -168,9 +167,8 @@ fn better_copy(copies: &BTreeMap<NodeId, CopyState>, survivor: NodeId) -> Option
     copies.iter().find_map(|(node, copy)| match copy {
         CopyState::Readable { last, .. } => (*last > kept).then(|| {
             format!(
-                "broker {node} has a more complete copy, whose extra records would be lost. The command \
-                 probably could not reach that broker: check the connection from this machine, then run it \
-                 again"
+                "broker {node} has a more complete copy, whose extra records would be lost. To recover from \
+                 that copy, make sure that this machine can reach broker {node}, then run the command again"
             )
         }),
         CopyState::Unknown => Some(format!(
@@ -179,8 +177,8 @@ fn better_copy(copies: &BTreeMap<NodeId, CopyState>, survivor: NodeId) -> Option
         )),
         CopyState::Unsupported => (kept == (0, 0)).then(|| {
             format!(
-                "broker {node} still has a usable copy, whose records would be lost. The command probably \
-                 could not reach that broker: check the connection from this machine, then run it again"
+                "broker {node} still has a usable copy, whose records would be lost. To recover from that \
+                 copy, make sure that this machine can reach broker {node}, then run the command again"
             )
         }),
         CopyState::Unusable => None,

@@ -77,7 +77,7 @@ impl Resolver {
         let outcome = async {
             let mut pending = pending?;
             let outcome = pending.wait_for(Option::is_some).await.ok().and_then(|outcome| outcome.clone());
-            outcome.unwrap_or_else(|| Err("an internal error ended the DNS look-up".to_owned()))
+            outcome.unwrap_or_else(|| Err("Raftline's DNS look-up thread crashed".to_owned()))
         };
         let Some(last) = last else { return outcome.await };
         if is_slow {
@@ -103,7 +103,7 @@ impl Resolver {
         }
         if hosts.values().filter(|host| host.pending.is_some()).count() >= LOOK_UPS_MAX {
             return Err(format!(
-                "the DNS server is too slow, and has left {LOOK_UPS_MAX} other look-ups unanswered"
+                "the DNS server has left {LOOK_UPS_MAX} other look-ups unanswered, so this one was not started"
             ));
         }
         if hosts.len() >= HOSTS_MAX && !hosts.contains_key(name) {

@@ -164,7 +164,8 @@ impl From<CursorError> for RecordError {
     }
 }
 
-const ENCODER_ADVICE: &str = ". The producer probably encoded it wrongly: upgrade or fix its client library";
+const ENCODER_ADVICE: &str = ". This is probably a bug in the producer's client library, so upgrade or fix \
+    that library";
 
 /// The alternate form (`{:#}`) omits the advice for producers, which does not apply to a stored batch.
 impl fmt::Display for BatchError {
@@ -172,23 +173,28 @@ impl fmt::Display for BatchError {
         let advice = if formatter.alternate() { "" } else { ENCODER_ADVICE };
         match self {
             Self::Truncated { needed, available } => {
-                write!(formatter, "the record batch is truncated: it has only {available} of {needed} bytes")
+                write!(
+                    formatter,
+                    "the record batch is truncated: it has only {available} of {needed} \
+                    bytes{advice}"
+                )
             }
             Self::Trailing { batch_bytes, available } => {
                 write!(
                     formatter,
-                    "the data must be exactly one record batch, but it has {available} bytes and \
-                     its first batch has only {batch_bytes}"
+                    "expected exactly one record batch, but found {available} bytes where the batch has only \
+                     {batch_bytes}{advice}"
                 )
             }
             Self::Length { found } => {
                 write!(
                     formatter,
-                    "the batch is malformed: its length of {found} bytes is too small for a batch header"
+                    "the batch is malformed: its length of {found} bytes is too small for a batch \
+                     header{advice}"
                 )
             }
             Self::TooLarge { found, max } => {
-                write!(formatter, "record batch of {found} bytes exceeds the limit of {max}")
+                write!(formatter, "record batch of {found} bytes exceeds the limit of {max} bytes")
             }
             Self::Magic { found } => {
                 write!(
@@ -205,7 +211,8 @@ impl fmt::Display for BatchError {
             }
             Self::BaseOffset { found } => write!(
                 formatter,
-                "the batch has base offset {found}: clients must send 0, because the leader assigns offsets"
+                "the batch has base offset {found}: clients must send 0, because the leader assigns \
+                 offsets{advice}"
             ),
             Self::Codec { found } => {
                 write!(
@@ -214,20 +221,20 @@ impl fmt::Display for BatchError {
                 )
             }
             Self::RecordCount { found } => {
-                write!(formatter, "a batch must have 1 to {BATCH_RECORDS_MAX} records, not {found}")
+                write!(formatter, "a batch must have 1 to {BATCH_RECORDS_MAX} records, not {found}{advice}")
             }
             Self::LastOffsetDelta { record_count, last_offset_delta } => write!(
                 formatter,
-                "the batch header is inconsistent: its last offset delta of {last_offset_delta} does not match \
-                 its record count of {record_count}"
+                "the batch header is inconsistent: {record_count} records cannot have a last offset delta of \
+                 {last_offset_delta}{advice}"
             ),
             Self::Producer { id, epoch, base_sequence } => write!(
                 formatter,
-                "an idempotent producer's id, epoch and base sequence must not be negative, but the batch \
-                 has id {id}, epoch {epoch} and base sequence {base_sequence}"
+                "an idempotent producer's id, epoch and base sequence must not be negative, but the batch has \
+                 id {id}, epoch {epoch} and base sequence {base_sequence}{advice}"
             ),
             Self::Control => {
-                write!(formatter, "a client may not write transaction markers (control batches)")
+                write!(formatter, "a client may not write transaction markers (control batches){advice}")
             }
             Self::Transactional => write!(
                 formatter,
@@ -241,14 +248,10 @@ impl fmt::Display for BatchError {
                     _ if found & 0x40 != 0 => "the delete horizon flag",
                     _ => "an unknown flag",
                 };
-                write!(
-                    formatter,
-                    "the batch sets {flag} (attributes {found:#06x}), but a client may set only the \
-                     compression codec and the transactional flag"
-                )
+                write!(formatter, "the batch header has {flag}, which clients may not set{advice}")
             }
             Self::Record { reason: reason @ RecordError::AfterLast { .. }, .. } => {
-                write!(formatter, "the batch is malformed ({reason}){advice}")
+                write!(formatter, "the batch is malformed, because {reason}{advice}")
             }
             Self::Record {
                 at,
@@ -258,7 +261,7 @@ impl fmt::Display for BatchError {
                     | RecordError::Trailing { .. }
                     | RecordError::OffsetDelta { .. }
                     | RecordError::HeaderCount { .. }),
-            } => write!(formatter, "record {at} of the batch is malformed ({reason}){advice}"),
+            } => write!(formatter, "record {at} of the batch is malformed, because {reason}{advice}"),
             Self::Record { at, reason } => {
                 write!(formatter, "record {at} of the batch is invalid: {reason}")
             }
@@ -288,7 +291,8 @@ impl fmt::Display for RecordError {
             }
             Self::Timestamp => write!(
                 formatter,
-                "the record's timestamp is too far from the batch's first timestamp, or out of range"
+                "the record's timestamp, relative to the batch's first timestamp, overflows 64 bits. Check the \
+                 timestamps that the producer sets"
             ),
             Self::TimestampRefused { found, first, last } => write!(
                 formatter,

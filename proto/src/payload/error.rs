@@ -43,39 +43,44 @@ pub enum PayloadError {
     NoBatches { producer: ProducerId },
 }
 
+/// The advice for intact data that a newer version wrote.
+pub(crate) const UPGRADE_ADVICE: &str =
+    "A newer version of Raftline wrote the data, so upgrade Raftline here";
+
+/// The advice for intact data that no version should have written.
+pub(crate) const BUG_ADVICE: &str =
+    "This is probably a bug in Raftline. Please report it with `raftline debug bundle`";
+
+impl PayloadError {
+    /// Returns the operator's next step if a payload with a correct checksum cannot be decoded.
+    #[must_use]
+    pub const fn advice(&self) -> &'static str {
+        if self.is_newer_format() { UPGRADE_ADVICE } else { BUG_ADVICE }
+    }
+
+    pub(crate) const fn is_newer_format(&self) -> bool {
+        matches!(
+            self,
+            Self::Version { .. } | Self::Tag { .. } | Self::Command { .. } | Self::TrimReason { .. }
+        )
+    }
+}
+
 impl From<CursorError> for PayloadError {
     fn from(error: CursorError) -> Self {
         Self::Malformed(error)
     }
 }
 
+/// States only the cause. The caller adds [`PayloadError::advice`] where it applies.
 impl fmt::Display for PayloadError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Version { found } => write!(
-                formatter,
-                "this version of Raftline cannot read data in format version {found}. Run a newer Raftline"
-            ),
-            Self::Tag { found } => {
-                write!(
-                    formatter,
-                    "this version of Raftline cannot read metadata records of type {found}. Run a newer \
-                     Raftline"
-                )
-            }
-            Self::Command { found } => {
-                write!(
-                    formatter,
-                    "the data is in a newer format that this version cannot read (command type {found}). \
-                     Run a newer Raftline"
-                )
-            }
+            Self::Version { found } => write!(formatter, "the data has the unknown format version {found}"),
+            Self::Tag { found } => write!(formatter, "a metadata record has the unknown type {found}"),
+            Self::Command { found } => write!(formatter, "a command has the unknown type {found}"),
             Self::TrimReason { found } => {
-                write!(
-                    formatter,
-                    "the data is in a newer format that this version cannot read (deletion reason {found}). \
-                     Run a newer Raftline"
-                )
+                write!(formatter, "a command to delete records has the unknown reason code {found}")
             }
             Self::Gap { expected, found } => {
                 write!(formatter, "the offsets add up to {found}, but the header says {expected}")

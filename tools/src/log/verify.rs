@@ -6,6 +6,7 @@ use crate::output::{self, OutputFormat, print, print_json, table};
 use raftline_proto::batch::BatchView;
 use raftline_proto::entry::EntryKind;
 use raftline_proto::ids::Index;
+use raftline_storage::CORRUPTION_ADVICE;
 use serde_json::json;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -36,7 +37,10 @@ impl LogCheck {
 
     fn state(&self) -> String {
         match (&self.damage, self.floor_known, self.tail_bytes) {
-            (Some(damage), _, _) => format!("DAMAGED: {damage}"),
+            // The advice is printed once, below the table.
+            (Some(damage), _, _) => {
+                format!("DAMAGED: {}", damage.trim_end_matches(CORRUPTION_ADVICE).trim_end())
+            }
             (None, true, 0) => "ok".into(),
             (None, true, bytes) => format!(
                 "ok, but an interrupted write left {bytes} bytes that were never fsynced. The broker removes \
@@ -56,7 +60,7 @@ impl LogCheck {
 }
 
 /// The message that explains why a log's fsynced length is unknown, and what that means for the check.
-pub(super) const NO_STATE_FILE: &str = "the file in which the broker records each log's length was not \
+pub(super) const NO_STATE_FILE: &str = "the broker's `state` file, which records each log's length, was not \
     found. For a full check, run the command on the broker's complete data directory";
 
 /// Checks one log. Its entries must be intact and consecutive, and each batch must have a valid checksum, counts and
@@ -95,7 +99,7 @@ pub fn check(place: &LogLocation) -> LogCheck {
 /// Checks a batch against its entry's header, and returns the batch's record count. After compaction, a batch may have
 /// fewer records than offsets.
 fn check_batch(header: &raftline_proto::entry::EntryHeader, payload: &bytes::Bytes) -> Result<u64, String> {
-    let view = BatchView::open(payload).map_err(|error| error.to_string())?;
+    let view = BatchView::open(payload).map_err(|error| format!("{error:#}"))?;
     let batch = view.header();
     if batch.base_offset != header.base_offset {
         return Err(format!(
@@ -117,7 +121,7 @@ fn check_batch(header: &raftline_proto::entry::EntryHeader, payload: &bytes::Byt
         ));
     }
     for record in view.records() {
-        record.map_err(|error| error.to_string())?;
+        record.map_err(|error| format!("{error:#}"))?;
     }
     Ok(batch.record_count.into())
 }
@@ -169,8 +173,9 @@ pub fn run(common: &GlobalOptions, dirs: &[PathBuf]) -> anyhow::Result<ExitCode>
         print(&table(&["LOG", ">ENTRIES", ">RECORDS", ">LAST (TERM.INDEX)", "STATE"], &rows))?;
         if rows.iter().any(|row| row.last().is_some_and(|state| state.starts_with("DAMAGED"))) {
             output::note(
-                "A running broker repairs most damage from other replicas: check `raftline cluster \
-                 health`. If the damage remains, rebuild the broker with `raftline cluster replace NODE`.",
+                "Check the disk for faults. A running broker repairs most damage from other replicas: check \
+                 `raftline cluster health`. If the damage remains, rebuild the broker with `raftline cluster \
+                 replace NODE`. A log without other replicas must be restored from a backup.",
             );
         }
     }

@@ -65,7 +65,9 @@ impl ExpressionCache {
             self.forget_matches();
         }
         if !self.has_capacity(bytes) {
-            return Err(GroupError::GroupMaxSizeReached);
+            let reason = "the group's coordinator has no memory left for another subscription pattern. Use fewer \
+                or simpler patterns, or subscribe to topic names";
+            return Err(GroupError::GroupMaxSizeReached(reason.into()));
         }
         self.keep(text, expression);
         Ok(())

@@ -327,7 +327,7 @@ impl LeaderContext<'_> {
                 return Err(GroupError::UnknownMemberId);
             }
             Some(ProtocolState::Consumer(group)) => group.tombstones(),
-            None if self.groups.len() >= GROUPS_MAX => return Err(GroupError::GroupMaxSizeReached),
+            None if self.groups.len() >= GROUPS_MAX => return Err(GroupError::too_many_groups()),
             None => Vec::new(),
         };
         self.turn.append(tombstones);
@@ -449,7 +449,7 @@ impl LeaderContext<'_> {
             }
             None if beat.member_epoch == 0 => {
                 if self.groups.len() >= GROUPS_MAX {
-                    return Err(GroupError::GroupMaxSizeReached);
+                    return Err(GroupError::too_many_groups());
                 }
                 None
             }
@@ -473,7 +473,7 @@ impl LeaderContext<'_> {
         }
         let Some(migrating) = group.to_migrated() else { return Ok(false) };
         if group.members_len() >= self.turn.config.members_max.min(MEMBERS_MAX) {
-            return Err(GroupError::GroupMaxSizeReached);
+            return Err(GroupError::too_many_members(self.turn.config.members_max));
         }
         for waiting in group.take_waiting() {
             self.turn.refuse(waiting, GroupError::RebalanceInProgress);

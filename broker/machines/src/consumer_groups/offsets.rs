@@ -35,6 +35,7 @@ impl LeaderContext<'_> {
         }
         let metadata_bytes_max = self.turn.config.offset_metadata_bytes_max.min(OFFSET_METADATA_BYTES_MAX);
         let mut room = self.offset_capacity(&commit.group);
+        let is_new_group = room == 0 && self.turn.log.planned_offsets_max(self.store, &commit.group) == 0;
         let mut records = Vec::with_capacity(commit.offsets.len());
         let mut outcomes = Vec::with_capacity(commit.offsets.len());
         for asked in commit.offsets {
@@ -47,7 +48,7 @@ impl LeaderContext<'_> {
             } else if asked.metadata.len() > metadata_bytes_max {
                 Some(GroupError::OffsetMetadataTooLarge)
             } else if !known && room == 0 {
-                Some(GroupError::InvalidCommitOffsetSize)
+                Some(GroupError::too_many_offsets(is_new_group))
             } else {
                 None
             };
@@ -196,7 +197,9 @@ impl LeaderContext<'_> {
     ) -> Result<(), GroupError> {
         self.markers.check(transaction)?;
         if self.turn.log.transactional.len() + commit.offsets.len() > PENDING_OFFSETS_MAX {
-            return Err(GroupError::InvalidCommitOffsetSize);
+            let reason = "the group's coordinator holds too many offsets of open transactions. Try again when \
+                some of those transactions have ended";
+            return Err(GroupError::InvalidCommitOffsetSize(reason.into()));
         }
         if commit.generation < 0 && commit.member_id.is_empty() && commit.instance_id.is_none() {
             return Ok(());

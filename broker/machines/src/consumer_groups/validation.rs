@@ -157,7 +157,7 @@ fn check_subscription(beat: &ConsumerHeartbeat) -> Result<(), GroupError> {
     let subscribed = beat.subscribed_topics.iter().flatten();
     let owned = beat.owned.iter().flatten();
     if subscribed.clone().count() > SUBSCRIBED_TOPICS_MAX {
-        return Err(GroupError::InvalidRequest("a member subscribes to more than 2000 topics".into()));
+        return Err(GroupError::InvalidRequest("this consumer subscribes to more than 2000 topics".into()));
     }
     if owned.clone().count() > ASSIGNED_TOPICS_MAX {
         return Err(GroupError::InvalidRequest(

@@ -202,7 +202,10 @@ fn check(heartbeat: &Heartbeat) -> Result<(), Failure> {
     let why = if topics.iter().any(|topic| is_invalid(topic)) {
         format!("each subscribed topic name must have from 1 to {NAME_BYTES_MAX} bytes")
     } else if is_invalid(&heartbeat.member_id) {
-        format!("the member id must have from 1 to {NAME_BYTES_MAX} bytes")
+        format!(
+            "the client sent a member id that is empty or longer than {NAME_BYTES_MAX} bytes. This is a \
+            bug in the client library: upgrade it"
+        )
     } else if heartbeat.rack.as_deref().is_some_and(is_invalid) {
         format!(
             "the rack must have from 1 to {NAME_BYTES_MAX} bytes: correct or remove the consumer's \

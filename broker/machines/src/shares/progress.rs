@@ -57,12 +57,14 @@ impl Context<'_> {
                 let why = match self.store.head(self.group, topic, index).map(|stored| stored.owner) {
                     None => "its offsets for this partition were deleted",
                     Some(0) => "its offsets for this partition were reset",
-                    Some(owner) if owner == head.owner => "an earlier update to it was lost",
+                    Some(owner) if owner == head.owner => {
+                        "its coordinator missed the previous progress update"
+                    }
                     Some(_) => "delivery from this partition was restarted, usually by a leader change",
                 };
                 let why = alloc::format!(
-                    "the share group's progress was not saved, because {why}. Keep consuming; the records \
-                     may be delivered again"
+                    "the share group's progress was not saved, because {why}. No records are lost, but some \
+                     may be delivered again. Keep consuming"
                 );
                 Err(Failure::new(Code::FencedStateEpoch, why))
             }

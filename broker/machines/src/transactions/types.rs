@@ -131,9 +131,10 @@ errors! {
     Unavailable = 15, "the transaction coordinator is unavailable, so the request may or may not take effect; \
         try again";
     NotCoordinator = 16, "this broker does not coordinate the transactional id; find the coordinator and try again";
-    InvalidId = 42, "a transactional id must have 1 to 1024 bytes";
-    OverLimit = 44, "a transaction can include at most 10,000 partitions, and a coordinator can store at \
-        most 100,000 transactional ids. Use smaller transactions, or reuse transactional ids";
+    InvalidId = 42, "the transactional id is empty or longer than 1024 bytes";
+    OverLimit = 44, "a limit was reached. If the producer was starting, its coordinator already has 100,000 \
+        transactional ids, so reuse an id. Otherwise the transaction exceeds 10,000 partitions, so use smaller \
+        transactions";
     InvalidState = 48, "the transaction has not begun or has already ended, so nothing was changed. Run \
         `raftline transaction describe` to see whether it was committed or aborted";
     WrongProducerId = 49, "the broker does not know this producer, probably because its transactional id \

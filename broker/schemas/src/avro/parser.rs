@@ -208,11 +208,12 @@ impl AvroReader {
         };
         let mut names = HashSet::new();
         let mut read = Vec::with_capacity(fields.len());
-        for field in fields {
-            let field = field.as_object();
-            let field = field.ok_or_else(|| invalid(format!("a field of `{record}` is not an object")))?;
-            let name =
-                text(field, "name").ok_or_else(|| invalid(format!("a field of `{record}` has no `name`")))?;
+        for (field, nth) in fields.iter().zip(1_usize..) {
+            let faulty = |problem| invalid(format!("item {nth} in the `fields` of `{record}` {problem}"));
+            let field = field
+                .as_object()
+                .ok_or_else(|| faulty("must be a JSON object with a `name` and a `type`"))?;
+            let name = text(field, "name").ok_or_else(|| faulty("has no `name`"))?;
             check_name(name, self.validation)?;
             let is_strict = self.validation == Validation::Strict;
             if (is_strict && name.contains('.')) || !names.insert(name) {

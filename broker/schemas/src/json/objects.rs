@@ -221,7 +221,10 @@ pub(super) fn additional(
         )]),
         (Additional::Open, Additional::Of(_)) => Ok(vec![comparison.incompatibility(
             narrowed,
-            format!("additional {values} must match a schema in the reader, but not in the writer"),
+            format!(
+                "the writer allows additional {values} with any value, but the reader restricts their \
+                values"
+            ),
         )]),
         (Additional::Of(old), Additional::Of(new)) => comparison.check((was.to(old), is.to(new))),
     })

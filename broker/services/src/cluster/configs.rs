@@ -127,9 +127,9 @@ impl Cluster {
             format!("cordoned.log.dirs must be *, empty, or the log.dirs path of broker {node}")
         } else {
             format!(
-                "cordoned.log.dirs of broker {node} was not changed, because only that broker can check a \
-                 path, and another broker received the request. Use * instead, which cordons its only log \
-                 directory"
+                "cordoned.log.dirs of broker {node} was not changed, because a path is accepted only in a \
+                 request sent to broker {node} itself. Set the value to * instead of a path. The effect is the \
+                 same, because a broker has only one log directory"
             )
         };
         Err(refused(Reason::InvalidConfig, text))

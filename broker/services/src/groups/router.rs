@@ -177,7 +177,8 @@ impl GroupRouter {
                     broker = %node,
                     group = %DisplayName(group),
                     status,
-                    "the group's coordinator did not answer, so a request may or may not have taken effect"
+                    "no valid response came from the group's coordinator, so a request may or may not have \
+                     taken effect"
                 );
                 let text = format!(
                     "broker {node}, the coordinator of group `{}`, did not answer, so the request may or \

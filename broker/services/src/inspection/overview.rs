@@ -79,7 +79,8 @@ impl Inspection {
                 )),
                 Err(why) => {
                     warnings.push(format!(
-                        "broker {node} sends heartbeats, but did not report its status: {why}"
+                        "broker {node} sends heartbeats, but did not report its status: {why}. If this \
+                         persists, check that broker's log and load"
                     ));
                 }
                 Ok(report) => {

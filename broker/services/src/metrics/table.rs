@@ -43,8 +43,7 @@ pub(crate) const METRICS: [MetricKey; 110] = [
         "raftline_coordinator_leader",
         Gauge,
         &[],
-        "1 if this broker is the controller, which leads the metadata group (the coordinator in this metric's name), \
-         else 0. A healthy cluster has one.",
+        "1 if this broker is the controller, else 0. Exactly one broker of a healthy cluster reports 1.",
     ),
     key("raftline_ready", Gauge, &[], "1 if /health/ready reports that the broker is ready, else 0."),
     key(
@@ -117,8 +116,8 @@ pub(crate) const METRICS: [MetricKey; 110] = [
         Counter,
         &["topic"],
         "Records received from producers for partitions that this broker leads. The count can include a few records \
-         that were then rejected. Up to --metrics-series-max topics get their own series, and the rest are summed as \
-         (others).",
+         that were then rejected. Topics beyond the limit --metrics-series-max are summed in the series with \
+         topic=`(others)`.",
     ),
     key(
         "raftline_received_bytes",
@@ -174,29 +173,29 @@ pub(crate) const METRICS: [MetricKey; 110] = [
         "raftline_topic_size_bytes",
         Gauge,
         &["topic"],
-        "Size of a topic's replicas on this broker. Empty topics are omitted. The smallest topics are summed \
-         under the name (others) if the number of topics exceeds --metrics-series-max.",
+        "Size of a topic's replicas on this broker. Empty topics are omitted. The smallest topics are summed under the \
+         name `(others)` if the number of topics exceeds --metrics-series-max.",
     ),
     key(
         "raftline_topic_partitions_led",
         Gauge,
         &["topic"],
-        "Partitions of a topic that this broker leads. Topics with a count of 0 are omitted. Up to \
-         --metrics-series-max topics get their own series, and the rest are summed as (others).",
+        "Partitions of a topic that this broker leads. Topics with a count of 0 are omitted. Topics beyond the limit \
+         --metrics-series-max are summed in the series with topic=`(others)`.",
     ),
     key(
         "raftline_topic_partitions_under_replicated",
         Gauge,
         &["topic"],
         "Under-replicated partitions of a topic, among those that this broker leads. Topics with a count of 0 are \
-         omitted. Up to --metrics-series-max topics get their own series, and the rest are summed as (others).",
+         omitted. Topics beyond the limit --metrics-series-max are summed in the series with topic=`(others)`.",
     ),
     key(
         "raftline_topic_partitions_leaderless",
         Gauge,
         &["topic"],
-        "Partitions of a topic with no leader known to this broker. Topics with a count of 0 are omitted. Up to \
-         --metrics-series-max topics get their own series, and the rest are summed as (others).",
+        "Partitions of a topic with no leader known to this broker. Topics with a count of 0 are omitted. Topics \
+         beyond the limit --metrics-series-max are summed in the series with topic=`(others)`.",
     ),
     key(
         "raftline_peer_in_flight_bytes",
@@ -211,8 +210,8 @@ pub(crate) const METRICS: [MetricKey; 110] = [
         &["budget"],
         "Memory in use, by purpose (the label `budget`): `produce` for batches awaiting replication, `reads` for data \
          to consumers, `peers` for data to other brokers, `inboxes` for internal queues, and `redis_replies` for \
-         unread replies. `kafka_frames`, `grpc_messages`, `grpc_read_ahead`, `http_bodies` and `redis_commands` hold \
-         incoming requests. The values can overlap.",
+         replies that Redis clients have not read. `kafka_frames`, `grpc_messages`, `grpc_read_ahead`, `http_bodies` \
+         and `redis_commands` hold incoming requests. One batch can count in several budgets, so do not sum them.",
     ),
     key(
         "raftline_memory_budget_max_bytes",
@@ -288,8 +287,8 @@ pub(crate) const METRICS: [MetricKey; 110] = [
         "raftline_sync_duration_seconds",
         Histogram,
         &[],
-        "Duration of one batch of fsyncs. A batch covers the recent writes of all partitions on one \
-         partition thread (shard).",
+        "Duration of one batch of fsyncs. A batch covers the recent writes of all partitions that share a broker \
+         thread (see --shards).",
     ),
     key(
         "raftline_synced_files",
@@ -425,15 +424,15 @@ pub(crate) const METRICS: [MetricKey; 110] = [
         Gauge,
         &["group"],
         "Members of a consumer group, reported by the group's coordinator. If there are more groups than \
-         --metrics-series-max, those that commit least often are summed under the name (others).",
+         --metrics-series-max, those that commit least often are summed under the name `(others)`.",
     ),
     key(
         "raftline_group_lag_records",
         Gauge,
         &["group"],
-        "Consumer lag of a group in records, summed over the partitions where it has a committed offset. Missing \
-         while any such partition has no leader. Up to --metrics-series-max groups get their own series. The rest \
-         are summed as (others), which is omitted if it would cover over 1,000 groups.",
+        "Consumer lag of a group in records, summed over the partitions where it has a committed offset. Missing while \
+         any such partition has no leader. Groups beyond the limit --metrics-series-max are summed in the series with \
+         group=`(others)`, unless there are over 1,000 of them.",
     ),
     key("raftline_schemas", Gauge, &[], "Number of schemas in the schema registry."),
     key(
@@ -484,8 +483,8 @@ pub(crate) const METRICS: [MetricKey; 110] = [
         "raftline_table_bytes",
         Gauge,
         &["table"],
-        "Bytes that count against the quota of a key-value table (etcd or Redis). If it has several partitions, this \
-         is the largest one on this broker. Reported for the --metrics-series-max largest tables.",
+        "Bytes that count against the quota of a key-value table (etcd or Redis). Only the table's largest partition \
+         on this broker is measured. The smallest tables are omitted beyond the limit --metrics-series-max.",
     ),
     key(
         "raftline_redis_commands",
@@ -493,7 +492,7 @@ pub(crate) const METRICS: [MetricKey; 110] = [
         &[],
         "Redis commands on keys that this broker has handled. A transaction counts once.",
     ),
-    key("raftline_region_splits", Counter, &[], "Partitions of Redis keys that this broker split in two."),
+    key("raftline_region_splits", Counter, &[], "Automatic splits of large Redis partitions (regions)."),
     key("raftline_table_quota_bytes", Gauge, &["table"], "The table's raftline.table.quota.bytes."),
     key("raftline_table_keys", Gauge, &["table"], "Keys in this broker's replica of the table."),
     key("raftline_table_leases", Gauge, &["table"], "Leases in this broker's replica of the table."),

@@ -161,8 +161,8 @@ fn numbered(
     let latest = find(schemas, &subject, WhichVersion::Latest, Deleted::Excluded).map_err(|_| {
         let (subject, name) = (&reference.subject, &reference.name);
         SchemaRefusal::InvalidSchema(format!(
-            "the schema refers to the latest version of the subject '{subject}' under the name '{name}', \
-             but that version does not exist"
+            "the schema's reference '{name}' points to the subject '{subject}', which has no versions. \
+             Register a schema under that subject first"
         ))
     })?;
     Ok(SchemaReference { version: latest.version, ..reference.clone() })

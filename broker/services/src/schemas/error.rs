@@ -1,6 +1,7 @@
 //! The errors of the schema registry.
 
 use super::WhichVersion;
+use super::names::name_fault;
 use raftline_engine::threads::controller::{Reason, Refused};
 use raftline_proto::ids::SchemaId;
 use raftline_schemas::SchemaError;
@@ -20,11 +21,17 @@ pub enum SchemaRefusal {
     #[error("Subject '{0}' was soft deleted. Set permanent=true to delete permanently")]
     SubjectDeleted(String),
     /// The subject must be soft-deleted first.
-    #[error("Subject '{0}' was not deleted first before being permanently deleted")]
+    #[error(
+        "Subject '{0}' was not deleted first before being permanently deleted. Soft-delete it first: send \
+        the same request without the permanent option"
+    )]
     SubjectNotDeleted(String),
     #[error("Subject '{0}' Version {1} was soft deleted. Set permanent=true to delete permanently")]
     VersionDeleted(String, u32),
-    #[error("Subject '{0}' Version {1} was not deleted first before being permanently deleted")]
+    #[error(
+        "Subject '{0}' Version {1} was not deleted first before being permanently deleted. Soft-delete it \
+        first: send the same request without the permanent option"
+    )]
     VersionNotDeleted(String, u32),
     /// The subject has no compatibility level of its own.
     #[error("Subject '{0}' does not have subject-level compatibility configured")]
@@ -34,7 +41,8 @@ pub enum SchemaRefusal {
     /// The schema is not compatible with an existing version. `why` names the version and the differences.
     #[error("Schema being registered is incompatible with an earlier schema for subject \"{subject}\", details: [{}]", why.join(", "))]
     Incompatible { subject: String, why: Vec<String> },
-    #[error("The specified subject '{}' is not a valid subject.", .0.escape_debug())]
+    #[error("The specified subject '{}' is not a valid subject. {}", .0.escape_debug(),
+        name_fault(.0).unwrap_or_default())]
     InvalidSubject(String),
     #[error("Invalid schema: {0}")]
     InvalidSchema(String),

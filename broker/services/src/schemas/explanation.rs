@@ -45,7 +45,7 @@ fn protobuf_place(path: &str) -> String {
     let field = format!("field number {} of message {}", parts[at], parts[..at].join("."));
     match parts[at + 1..].join(".").as_str() {
         "" => field,
-        inner => format!("{field}, in its nested field {inner}"),
+        inner => format!("field {inner} of the imported type used by {field}"),
     }
 }
 
@@ -123,7 +123,10 @@ mod tests {
     fn a_protobuf_path_is_explained_in_words() {
         assert_eq!(protobuf_place("/Order/Line/1"), "field number 1 of message Order.Line");
         assert_eq!(protobuf_place("/Order/Line"), "Order.Line");
-        assert_eq!(protobuf_place("/Order/1/2"), "field number 1 of message Order, in its nested field 2");
+        assert_eq!(
+            protobuf_place("/Order/1/2"),
+            "field 2 of the imported type used by field number 1 of message Order"
+        );
     }
 
     #[test]

@@ -23,14 +23,28 @@ pub fn normal_name(name: &str) -> &str {
 /// Fails if the name denotes a whole schema context (namespace), is reserved, too long or blank, or contains control
 /// characters.
 pub fn subject_name(name: &str) -> Result<&str, SchemaRefusal> {
-    let kept = normal_name(name);
-    let is_context = context_of(kept) == kept;
-    let is_reserved = kept[context_of(kept).len()..] == *"__EMPTY";
-    let is_long = kept.len() > TEXT_BYTES_MAX;
-    if is_context || is_reserved || is_long || kept.trim().is_empty() || kept.chars().any(char::is_control) {
-        return Err(SchemaRefusal::InvalidSubject(name.to_owned()));
+    match name_fault(name) {
+        Some(_) => Err(SchemaRefusal::InvalidSubject(name.to_owned())),
+        None => Ok(normal_name(name)),
     }
-    Ok(kept)
+}
+
+/// Returns a sentence that says why a subject name is invalid, or `None` if it is valid.
+pub(super) fn name_fault(name: &str) -> Option<String> {
+    let kept = normal_name(name);
+    Some(if kept.trim().is_empty() {
+        "The name is blank".into()
+    } else if context_of(kept) == kept {
+        "The name has a context, but no subject after the context".into()
+    } else if kept[context_of(kept).len()..] == *"__EMPTY" {
+        "The name __EMPTY is reserved".into()
+    } else if kept.len() > TEXT_BYTES_MAX {
+        format!("The name is longer than {TEXT_BYTES_MAX} bytes")
+    } else if kept.chars().any(char::is_control) {
+        "The name contains a control character, such as a line break or tab".into()
+    } else {
+        return None;
+    })
 }
 
 /// Returns whether a subject matches a prefix. The prefix can select one schema context (namespace), the default

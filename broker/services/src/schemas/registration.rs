@@ -181,7 +181,8 @@ fn check_mode(schemas: &Schemas, subject: &str, is_copied: bool) -> Result<(), S
     match mode(schemas, subject) {
         mode if mode == needed => Ok(()),
         mode => Err(SchemaRefusal::NotPermitted(format!(
-            "Subject {subject} is in mode {}, but this request is allowed only in mode {}",
+            "Subject {subject} is in mode {0}, but this request is allowed only in mode {1}. To change the \
+             mode, run `raftline schema mode {subject} --set {1}`",
             mode.name(),
             needed.name()
         ))),

@@ -49,8 +49,13 @@ impl ClassicGroup {
         let names = [Some(&join.client_id), Some(&join.client_host), join.instance_id.as_ref()];
         let bytes: usize = self.members.values().map(Member::bytes).sum();
         let bytes = bytes - replaced.map_or(0, Member::bytes) + member_bytes(names, &join.protocols);
-        if (replaced.is_none() && self.members.len() >= members_max) || bytes > GROUP_BYTES_MAX {
-            return Err(GroupError::GroupMaxSizeReached);
+        if replaced.is_none() && self.members.len() >= members_max {
+            return Err(GroupError::too_many_members(members_max));
+        }
+        if bytes > GROUP_BYTES_MAX {
+            let reason = "the consumer cannot join, because the subscriptions of the group's members are too \
+                large in total. Subscribe to fewer topics, or split the consumers into several groups";
+            return Err(GroupError::GroupMaxSizeReached(reason.into()));
         }
         Ok(())
     }
@@ -66,7 +71,8 @@ impl ClassicGroup {
             },
             None if join.member_id_rule == MemberIdRule::Required => {
                 if self.pending.len() >= PENDING_MEMBERS_MAX {
-                    turn.refuse(request, GroupError::GroupMaxSizeReached);
+                    let reason = "too many consumers are joining the group at once. Try again later";
+                    turn.refuse(request, GroupError::GroupMaxSizeReached(reason.into()));
                     return;
                 }
                 self.pending.insert(id.clone(), turn.now.monotonic + span(join.session_timeout_ms));

@@ -211,7 +211,9 @@ impl ConsumerGroup {
             return Err(GroupError::InconsistentGroupProtocol);
         };
         if subscription.topics.len() > SUBSCRIBED_TOPICS_MAX {
-            return Err(GroupError::InvalidRequest("a member subscribes to more than 2000 topics".into()));
+            return Err(GroupError::InvalidRequest(
+                "this consumer subscribes to more than 2000 topics".into(),
+            ));
         }
         let others = self.state.members.iter().filter(|(id, _)| **id != join.member_id);
         let others: Vec<&ClassicSupport> = others.filter_map(|(_, member)| member.classic.as_ref()).collect();
@@ -227,7 +229,7 @@ impl ConsumerGroup {
         }
         let is_known = holder.is_some() || self.state.members.contains_key(&join.member_id);
         if !is_known && self.state.members.len() >= turn.config.members_max.min(MEMBERS_MAX) {
-            return Err(GroupError::GroupMaxSizeReached);
+            return Err(GroupError::too_many_members(turn.config.members_max));
         }
         if !join.member_id.is_empty() {
             return Ok((subscription, join.member_id.clone()));

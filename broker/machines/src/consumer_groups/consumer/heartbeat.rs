@@ -106,7 +106,7 @@ impl ConsumerGroup {
             return Err(GroupError::UnknownMemberId);
         }
         if self.state.members.len() >= turn.config.members_max.min(MEMBERS_MAX) {
-            return Err(GroupError::GroupMaxSizeReached);
+            return Err(GroupError::too_many_members(turn.config.members_max));
         }
         Ok(Sender::New)
     }

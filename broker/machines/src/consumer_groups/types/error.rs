@@ -1,6 +1,8 @@
 //! The group coordinator's errors, with Kafka's error codes.
 
+use crate::consumer_groups::limits::{GROUP_OFFSETS_MAX, GROUPS_MAX, MEMBERS_MAX};
 use alloc::borrow::Cow;
+use alloc::format;
 use alloc::string::String;
 use core::fmt;
 
@@ -31,8 +33,8 @@ pub enum GroupError {
     InvalidSessionTimeout,
     /// 27: the group is rebalancing, and the member must rejoin.
     RebalanceInProgress,
-    /// 28: the group or the coordinator has too many offsets.
-    InvalidCommitOffsetSize,
+    /// 28: the group or the coordinator has too many offsets. The text names the limit.
+    InvalidCommitOffsetSize(Cow<'static, str>),
     /// 42: the request is inconsistent or too large, for the given reason.
     InvalidRequest(Cow<'static, str>),
     /// 48: the transaction has already ended.
@@ -43,8 +45,8 @@ pub enum GroupError {
     GroupIdNotFound,
     /// 79: the member must join again with this id.
     MemberIdRequired { member_id: String },
-    /// 81: the group or the coordinator has reached a size limit.
-    GroupMaxSizeReached,
+    /// 81: the group or the coordinator has reached a size limit. The text names the limit.
+    GroupMaxSizeReached(Cow<'static, str>),
     /// 82: another member has taken over this instance id.
     FencedInstanceId,
     /// 86: a member is subscribed to the topic.
@@ -73,7 +75,9 @@ macro_rules! codes {
             pub const fn code(&self) -> i16 {
                 match self {
                     $(Self::$plain => $code,)+
+                    Self::InvalidCommitOffsetSize(_) => 28,
                     Self::InvalidRequest(_) => 42,
+                    Self::GroupMaxSizeReached(_) => 81,
                     Self::MemberIdRequired { .. } => 79,
                     Self::InvalidRegularExpression { .. } => 128,
                 }
@@ -83,7 +87,9 @@ macro_rules! codes {
             const fn variant_name(&self) -> &'static str {
                 match self {
                     $(Self::$plain => stringify!($plain),)+
+                    Self::InvalidCommitOffsetSize(_) => "InvalidCommitOffsetSize",
                     Self::InvalidRequest(_) => "InvalidRequest",
+                    Self::GroupMaxSizeReached(_) => "GroupMaxSizeReached",
                     Self::MemberIdRequired { .. } => "MemberIdRequired",
                     Self::InvalidRegularExpression { .. } => "InvalidRegularExpression",
                 }
@@ -94,7 +100,9 @@ macro_rules! codes {
             pub fn of_code(code: i16, detail: String) -> Option<Self> {
                 Some(match code {
                     $($code => Self::$plain,)+
+                    28 => Self::InvalidCommitOffsetSize(detail.into()),
                     42 => Self::InvalidRequest(detail.into()),
+                    81 => Self::GroupMaxSizeReached(detail.into()),
                     79 => Self::MemberIdRequired { member_id: detail },
                     128 => Self::InvalidRegularExpression { reason: detail },
                     _ => return None,
@@ -117,11 +125,9 @@ codes! {
     UnknownMemberId = 25,
     InvalidSessionTimeout = 26,
     RebalanceInProgress = 27,
-    InvalidCommitOffsetSize = 28,
     InvalidTxnState = 48,
     NonEmptyGroup = 68,
     GroupIdNotFound = 69,
-    GroupMaxSizeReached = 81,
     FencedInstanceId = 82,
     GroupSubscribedToTopic = 86,
     FencedMemberEpoch = 110,
@@ -131,11 +137,47 @@ codes! {
 }
 
 impl GroupError {
+    /// Returns the error for a group that has as many members as it may have. `configured` is `--group-max-size`.
+    pub(crate) fn too_many_members(configured: usize) -> Self {
+        let advice = if configured < MEMBERS_MAX {
+            "Raise the brokers' --group-max-size"
+        } else {
+            "Split the consumers into several groups"
+        };
+        let max = configured.min(MEMBERS_MAX);
+        Self::GroupMaxSizeReached(
+            format!(
+                "the consumer cannot join, because the group has reached its limit of {max} members. {advice}"
+            )
+            .into(),
+        )
+    }
+
+    /// Returns the error for a member that would create one group too many.
+    pub(crate) fn too_many_groups() -> Self {
+        Self::GroupMaxSizeReached(groups_limit().into())
+    }
+
+    /// Returns the error for a commit that exceeds the offsets of a group, or that would create one group too many.
+    pub(crate) fn too_many_offsets(is_new_group: bool) -> Self {
+        let reason = if is_new_group {
+            groups_limit()
+        } else {
+            format!(
+                "the group has reached its limit of {GROUP_OFFSETS_MAX} committed offsets. Delete the offsets \
+                 that it no longer needs"
+            )
+        };
+        Self::InvalidCommitOffsetSize(reason.into())
+    }
+
     /// Returns the reason or member id that the error carries. Empty for most errors.
     #[must_use]
     pub fn detail(&self) -> &str {
         match self {
-            Self::InvalidRequest(reason) => reason,
+            Self::InvalidCommitOffsetSize(reason)
+            | Self::InvalidRequest(reason)
+            | Self::GroupMaxSizeReached(reason) => reason,
             Self::MemberIdRequired { member_id } => member_id,
             Self::InvalidRegularExpression { reason } => reason,
             Self::UnknownServerError
@@ -150,11 +192,9 @@ impl GroupError {
             | Self::UnknownMemberId
             | Self::InvalidSessionTimeout
             | Self::RebalanceInProgress
-            | Self::InvalidCommitOffsetSize
             | Self::InvalidTxnState
             | Self::NonEmptyGroup
             | Self::GroupIdNotFound
-            | Self::GroupMaxSizeReached
             | Self::FencedInstanceId
             | Self::GroupSubscribedToTopic
             | Self::FencedMemberEpoch
@@ -192,12 +232,15 @@ impl GroupError {
             Self::UnknownMemberId => "the group has no such member; rejoin the group",
             Self::InvalidSessionTimeout => "the session timeout is outside the range that the broker allows",
             Self::RebalanceInProgress => "the group is rebalancing; rejoin the group",
-            Self::InvalidCommitOffsetSize => {
-                "the offsets were not committed, because the group's coordinator cannot store any more. \
-                 Delete unused groups or offsets, and finish open transactions. A group can have at most \
-                 100,000 offsets"
+            // A coordinator that runs an older version sends no text.
+            Self::InvalidCommitOffsetSize(reason) | Self::GroupMaxSizeReached(reason)
+                if reason.is_empty() =>
+            {
+                "the group or its coordinator has reached a size limit: see docs/limits.md"
             }
-            Self::InvalidRequest(reason) => reason,
+            Self::InvalidCommitOffsetSize(reason)
+            | Self::InvalidRequest(reason)
+            | Self::GroupMaxSizeReached(reason) => reason,
             Self::InvalidTxnState => {
                 "the producer has no open transaction that includes the group's offsets. The transaction \
                  may have timed out: abort it, and send the offsets in a new one"
@@ -209,11 +252,6 @@ impl GroupError {
             }
             Self::MemberIdRequired { .. } => {
                 "a member id is required; join again with the id in this response"
-            }
-            Self::GroupMaxSizeReached => {
-                "the consumer cannot join, because the group is full. Raise the brokers' --group-max-size. \
-                 If the group has fewer members than that, its coordinator is full instead: delete unused \
-                 groups, or subscribe to fewer topics and patterns"
             }
             Self::FencedInstanceId => {
                 "another consumer with the same group.instance.id has replaced this one. Give each consumer \
@@ -233,6 +271,13 @@ impl GroupError {
             Self::InvalidRegularExpression { reason } => reason,
         }
     }
+}
+
+fn groups_limit() -> String {
+    format!(
+        "the group cannot be created, because its coordinator has reached the limit of {GROUPS_MAX} groups. \
+         Delete unused groups"
+    )
 }
 
 impl fmt::Display for GroupError {

@@ -40,8 +40,9 @@ impl Queue {
             }
             if !is_held || (*verdict != Verdict::Gap && (held.len() - before) as u64 <= last - first) {
                 let why = format!(
-                    "this consumer does not hold all records from offset {first} to {last}: their locks have expired, \
-                     or the partition has a new leader. Unfinished records will be delivered again"
+                    "this consumer has no lock on at least one of the records from offset {first} to {last}. \
+                     Locks end when they time out or the partition gets a new leader, and the records are then \
+                     delivered again"
                 );
                 return Err(Failure::new(Code::InvalidRecordState, why));
             }

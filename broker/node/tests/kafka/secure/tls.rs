@@ -113,7 +113,7 @@ async fn peer_identity_comes_only_from_its_certificate() {
     for (own, expected) in [
         (
             "node-2",
-            "broker 1 refuses connections from broker 3: the connecting broker's certificate belongs to broker 2",
+            "broker 1 refuses connections from broker 3: broker 3 presented the certificate of broker 2",
         ),
         ("node-3", "ProtocolVersion"),
         ("Ann", "reason: Certificate"),
