@@ -458,8 +458,8 @@ impl fmt::Display for Alarm {
             Self::Lost { leader, vouched, last } => write!(
                 formatter,
                 "the disk lost acknowledged entries: this replica acknowledged entry {} of term {} to \
-                 broker {leader}, but its log ends at entry {} of term {}; look at the disk for errors, and \
-                 check that it honours fsync",
+                 broker {leader}, but its log ends at entry {} of term {}. Check the disk for errors, and \
+                 that it honours fsync",
                 vouched.index, vouched.term, last.index, last.term
             ),
             Self::Torn { leader, vouched, last } => write!(

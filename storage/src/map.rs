@@ -219,9 +219,8 @@ fn handle_signal() -> io::Result<()> {
         Ok(())
     } else {
         Err(io::Error::other(
-            "the broker cannot read log files safely, because it was not allowed to install a signal \
-             handler (SIGBUS). Allow the sigaction system call in the container's or service's seccomp \
-             profile, and restart the broker",
+            "the broker may not install the SIGBUS handler that it needs to read log files. Allow the \
+             sigaction system call in its seccomp profile, and restart it",
         ))
     }
 }

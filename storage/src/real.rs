@@ -372,10 +372,8 @@ impl DiskFile for RealFile {
             let at = from + bytes.len() as u64;
             match rustix::io::pread(&self.file, spare_capacity(&mut bytes), at) {
                 Ok(0) => {
-                    let error = format!(
-                        "the file was shortened: it is {} bytes long, but at least {up_to} were written",
-                        self.len()?
-                    );
+                    let error =
+                        format!("the file has only {} bytes, but at least {up_to} were written", self.len()?);
                     return Err(self.named(&io::Error::new(io::ErrorKind::UnexpectedEof, error)));
                 }
                 Ok(_) | Err(rustix::io::Errno::INTR) => {}

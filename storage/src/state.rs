@@ -115,6 +115,11 @@ pub struct StateRecovery {
     pub records_cut: u64,
 }
 
+/// The operator advice that is appended to messages about a corrupt or missing file of Raft state.
+pub const STATE_REBUILD_ADVICE: &str = "At startup, the broker rebuilds the file automatically if enough \
+    other brokers answer. Start those that are down, then restart this broker. If that is not possible, \
+    restore the file or see docs/recovery.md";
+
 /// The reason why a state file could not be opened. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum StateError {
@@ -124,17 +129,15 @@ pub enum StateError {
     /// An fsynced record is corrupt. It may hold a Raft vote, so this broker could vote twice in one term if it ignored
     /// the record.
     #[error(
-        "{}: damaged at byte {at}, in a record that was fsynced: {reason}. This file stores the broker's \
-         votes in Raft elections. Rebuilding it needs a majority of the brokers, so start the others and \
-         then this one. If that is not possible, restore the file or see docs/recovery.md",
+        "{}: damaged at byte {at}. This file stores the broker's votes in Raft elections. \
+         {STATE_REBUILD_ADVICE}. Detail: {reason}",
         file.display()
     )]
     Damaged { file: PathBuf, at: u64, reason: SlotError },
     /// The file was shortened, so the votes at its end are lost.
     #[error(
-        "{}: the file was shortened, to {bytes} bytes. This file stores the broker's votes in Raft \
-         elections. Rebuilding it needs a majority of the brokers, so start the others and then this one. \
-         If that is not possible, restore the file or see docs/recovery.md",
+        "{}: the file was shortened, to {bytes} bytes. It stores the broker's votes in Raft elections. \
+         {STATE_REBUILD_ADVICE}",
         file.display()
     )]
     Shortened {

@@ -109,7 +109,7 @@ fn a_lone_founder_with_an_empty_disk_does_not_start_a_second_cluster() {
     for refusals in 1..=2 {
         cluster.start_with(1, &alone, &[]);
         until_said(&format!("({refusals})"), || {
-            format!("({})", cluster.log(1).matches("started a second cluster").count())
+            format!("({})", cluster.log(1).matches("and so created a second cluster").count())
         });
         assert!(!cluster.brokers[0].take().expect("started").wait().expect("ended").success());
     }

@@ -303,13 +303,13 @@ fn voteless_replica_blocks_no_other_and_keeps_waiting_after_a_restart() {
     for _ in 0..2 {
         three.start_one(1, &[]);
         three.until_named(
-            &["broker 1 took its replica of t/1 offline: its votes were lost"],
+            &["broker 1 took its replica of t/1 offline: the file that records this replica's votes"],
             &["broker 4", "t/1"],
         );
         three.kill(1);
     }
     three.start_one(1, &[]);
-    until_said("its votes were lost", || three.text(&["cluster", "health"]));
+    until_said("records this replica's votes", || three.text(&["cluster", "health"]));
     three.join(4, 2);
     three.until_healthy();
     three.write("t", "3\n");

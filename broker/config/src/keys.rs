@@ -108,8 +108,8 @@ pub const KEYS: &[Key] = &[
         "hostname-pattern",
         "PATTERN",
         "Take the node id and the rack from the host name, unless other options set them. Examples: \
-         kafka-{id} or kafka-{id}.{rack}. If hosts are numbered from 0, write kafka-{id-1}, which says \
-         that a host's number is its node id minus 1",
+         kafka-{id} or kafka-{id}.{rack}. If hosts are numbered from 0, write kafka-{id-1}: host kafka-0 \
+         then gets node id 1",
     ),
     unset(
         "hostname",
@@ -145,9 +145,9 @@ pub const KEYS: &[Key] = &[
         "grpc",
         "[SCHEME://]HOST:PORT",
         "127.0.0.1:9192",
-        "gRPC listener for clients and brokers; port 0 picks a free port. SCHEME is tls, mtls, sasl, \
-         sasl+tls or sasl+mtls. Without it, there is no TLS and no login. With the prefix optional+, as in \
-         optional+sasl+tls, clients may skip both",
+        "gRPC listener for clients and brokers; port 0 picks a free port. For TLS or login, add a SCHEME, \
+         as in tls://HOST:PORT: tls, mtls, sasl, sasl+tls or sasl+mtls. With the prefix optional+, as in \
+         optional+sasl+tls, clients may skip TLS and login",
     ),
     unset(
         "advertise-grpc",
@@ -558,8 +558,9 @@ pub const KEYS: &[Key] = &[
         ..unset(
             "max-connections-per-address",
             "[LISTENER=]N",
-            "Maximum number of connections from one IP \
-            address to each listener. LISTENER is as for --max-connections [default: no limit after login]",
+            "Maximum number of connections from one IP address to each listener. LISTENER=N applies to one \
+             listener, such as GRPC or the name of a --kafka listener [default: 128 connections that are \
+             still logging in, and any number of others]",
         )
     },
     Key {

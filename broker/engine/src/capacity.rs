@@ -26,6 +26,16 @@ pub enum Bound {
     Disk(u64),
 }
 
+impl Bound {
+    /// Returns how an operator gets more of this resource.
+    pub(crate) const fn advice(self) -> &'static str {
+        match self {
+            Self::Descriptors(_) | Self::Maps(_) => "raise that limit",
+            Self::Disk(_) => "enlarge the disk",
+        }
+    }
+}
+
 impl fmt::Display for Bound {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

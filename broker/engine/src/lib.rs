@@ -141,10 +141,11 @@ impl Engine {
         let capacity = capacity::of_this_process(&data_dir).map_err(EngineError::DiskSize)?;
         tracing::info!(
             replicas = capacity.replicas, bound = %capacity.bound,
-            "this broker can hold at most {} replicas, limited by {}. Every replica uses some of that \
-             resource, so increase it if you need more replicas",
+            "this broker can hold at most {} replicas, because it has only {}. To hold more, {} and restart \
+             the broker",
             capacity.replicas,
-            capacity.bound
+            capacity.bound,
+            capacity.bound.advice()
         );
         let (senders, receivers): (Vec<_>, Vec<_>) =
             configs.iter().map(|_| inbox::inbox(InboxBounds::default())).unzip();

@@ -12,6 +12,7 @@ use raftline_shard::types::{Event, FetchError, FetchRequest, LogRead, Reply, Req
 use raftline_storage::{BatchesRead, BegunRead, DeferredRead, Disk, ReadError, ReadView};
 
 use super::background_reads::{ReadKey, ReadResult};
+use super::replica_reads::read_refusal;
 use super::{Environment, Executor};
 use crate::limits;
 use crate::payload::{FetchedBatches, OutReply, Payload};
@@ -254,7 +255,7 @@ fn fetch_error(error: &ReadError, asked: Offset, high_watermark: Offset) -> Fetc
             FetchError::OffsetOutOfRange { asked, start_offset: offset, high_watermark }
         }
         ReadError::Io { .. } | ReadError::Unreadable { .. } | ReadError::Corrupt { .. } => {
-            FetchError::Storage(error.to_string())
+            read_refusal(error)
         }
     }
 }

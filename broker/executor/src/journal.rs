@@ -37,8 +37,9 @@ pub fn open_journal<D: Disk>(
     let Replayed { records, was_damaged, is_torn, .. } = replayed;
     if was_damaged {
         tracing::warn!(file = %file.display(), records,
-            "the write-ahead journal was damaged, and {records} of its records were intact. Check the \
-             disk. Replicas that lost entries are taken offline and repaired automatically");
+            "the write-ahead journal was damaged: check the disk. The broker recovered {records} writes \
+             from it, and cannot tell how many were lost. Any replica that lost entries is logged \
+             separately, taken offline and repaired automatically");
     } else if records > 0 || is_torn {
         tracing::info!(shard, records, is_torn, "journal replayed");
     }

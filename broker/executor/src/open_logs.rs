@@ -229,7 +229,8 @@ impl<D: Disk> OpenLogs<D> {
             Ok(()) => {
                 if std::mem::take(&mut open.full) {
                     tracing::info!(partition = (self.names)(group), last = %open.log.last(),
-                        "appends succeed again after an earlier write error");
+                        "appends succeed again after an earlier write error. `last` is the log's last \
+                         entry, as TERM.INDEX");
                 }
             }
             Err(AppendError { last, source }) => {
@@ -293,7 +294,7 @@ impl<D: Disk> OpenLogs<D> {
         self.touch(group).ok_or_else(|| {
             FetchError::Storage(String::from(
                 "the replica is not online. Retry in a moment, in case it is still loading. If the error \
-                 persists, `raftline cluster health` shows the cause",
+                 persists, run `raftline cluster health`",
             ))
         })
     }

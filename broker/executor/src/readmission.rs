@@ -16,10 +16,9 @@ use std::ops::Range;
 use std::path::Path;
 
 /// The reason shown for a replica that stays offline because its saved term and vote were lost.
-pub const VOTES_LOST: &str = "its votes were lost (those that the replica cast in leader elections), \
-    because the broker's Raft state file was damaged or deleted. The replica returns once the partition's \
-    other replicas answer, so start their brokers. If they are gone for good, see `raftline partition \
-    recover`";
+pub const VOTES_LOST: &str = "the file that records this replica's votes in Raft elections was damaged or \
+    deleted. The replica comes back online once the partition's other replicas answer, so start their \
+    brokers. If those brokers are permanently lost, see `raftline partition recover`";
 
 /// The multiplier for the record count of a rebuilt file of Raft terms and votes. Peers treat a lower count than they
 /// have seen as a disk rollback, so the rebuilt file needs a count above any real one. It gets this value times the

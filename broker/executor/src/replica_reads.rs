@@ -9,7 +9,7 @@ use raftline_raft::types::{AppendResult, Message, ReplicateOutcome, Replicated, 
 use raftline_shard::types::{Event, FailureCause, FetchError, FindBy, Reply, RequestId, SideMessage};
 use raftline_storage::{
     CORRUPTION_ADVICE, DeferredRead, Disk, EntriesRead, Log, ReadError, Receiver, SearchKey, SegmentListing,
-    Suspect,
+    Suspect, is_out_of_descriptors,
 };
 
 use super::background_reads::BackgroundRead;
@@ -82,6 +82,25 @@ impl OffsetSearch {
                 let start = log.start().1.max(from);
                 log.end_of_term_from(term, start, up_to).map(|found| OutReply::EndOfTerm { found, start })
             }
+        }
+    }
+}
+
+/// Returns the error for a client whose read of a log failed.
+pub(crate) fn read_refusal(error: &ReadError) -> FetchError {
+    FetchError::Storage(format!("{error}. {}", read_advice(error)))
+}
+
+/// Returns the next step after a failed read.
+fn read_advice(error: &ReadError) -> &'static str {
+    match error {
+        ReadError::Trimmed { .. } => "Retry the request",
+        ReadError::Io { source, .. } if is_out_of_descriptors(source) => {
+            "Raise the broker's limit on open files (ulimit -n)"
+        }
+        ReadError::Io { .. } => "If this repeats, fix that error on the broker's machine",
+        ReadError::Unreadable { .. } | ReadError::Corrupt { .. } => {
+            "Check the broker's disk, and run `raftline cluster health`"
         }
     }
 }
@@ -233,9 +252,8 @@ impl<D: Disk> Executor<D> {
             self.set_damaged(group).suspect = Some(file.clone());
             self.fail(group, FailureCause::Damage, format!("{error}. {CORRUPTION_ADVICE}"), outside, answers);
         } else if !matches!(error, ReadError::Trimmed { .. }) {
-            tracing::warn!(partition = self.logs.name_of(group), %error, "failed to read log entries. The \
-                replica stays online. If this repeats, check the disk and the file descriptor limit \
-                (ulimit -n)");
+            tracing::warn!(partition = self.logs.name_of(group), %error,
+                "failed to read log entries, but the replica stays online. {}", read_advice(error));
         }
     }
 
@@ -256,7 +274,7 @@ impl<D: Disk> Executor<D> {
         match found {
             Ok(Ok(reply)) => outside.reply(request, reply),
             Ok(Err(error)) => {
-                outside.reply(request, refuse(FetchError::Storage(error.to_string())));
+                outside.reply(request, refuse(read_refusal(&error)));
                 self.read_failed(group, &error, outside, answers);
             }
             Err(why) => outside.reply(request, refuse(why)),

@@ -52,9 +52,12 @@ impl<D: Disk> Resharding<'_, D> {
             return Ok(wanted);
         }
         let old_shards = self.gather()?;
-        let obstacle = if old_shards.state.deletions_through == GROUPS_UNKNOWN {
+        let (obstacle, advice) = if old_shards.state.deletions_through == GROUPS_UNKNOWN {
             // Every new shard would inherit the unknown groups, and shard 0 cannot start in that state.
-            "the broker is still rebuilding a lost Raft state file"
+            (
+                "the broker has not finished rebuilding a damaged or missing `shard-N/state` file",
+                "Wait until `raftline cluster health` reports no offline replicas",
+            )
         } else {
             match self.stage(&old_shards, wanted) {
                 Ok(generations) => {
@@ -71,7 +74,7 @@ impl<D: Disk> Resharding<'_, D> {
                 // Only a running broker can free disk space.
                 Err(StateError::Io { source, .. }) if source.kind() == io::ErrorKind::StorageFull => {
                     settle(self.disk, self.data_dir, self.promised)?;
-                    "the disk is full"
+                    ("the disk is full", "Free some disk space")
                 }
                 Err(error) => return Err(ShardDirsError::State(error).into()),
             }
@@ -80,7 +83,7 @@ impl<D: Disk> Resharding<'_, D> {
             shards = before,
             wanted,
             "--shards {wanted} was not applied, because {obstacle}. The broker keeps running {before} \
-             partition threads. Restart it later to apply the change"
+             partition threads. {advice}, then restart the broker"
         );
         Ok(before)
     }

@@ -9,7 +9,7 @@
 use raftline_identity::CopyPolicy;
 use raftline_proto::ids::{GroupId, Position, Term};
 use raftline_storage::journal::Replayed;
-use raftline_storage::{Disk, FloorsFile, StateError, StateFile, logs_dir};
+use raftline_storage::{Disk, FloorsFile, STATE_REBUILD_ADVICE, StateError, StateFile, logs_dir};
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -32,32 +32,26 @@ pub enum ShardDirsError {
     },
     /// A Raft group's vote is stored in the file of a shard that does not own that group.
     #[error(
-        "{file} does not match the data directory's `identity` file, so one of the two is an old copy. \
-         Restore the latest version of both. If they are lost, rebuild the broker with `raftline cluster \
-         replace`. Detail: they put the log groups/{group} in different shard directories"
+        "{file} and the data directory's `identity` file disagree about the replica in groups/{group}, so \
+         either file may be an old copy. Restore the latest version of both. If that is not possible, \
+         rebuild the broker with `raftline cluster replace`"
     )]
     Misplaced { file: PathBuf, group: GroupId },
     /// A shard's file of Raft terms and votes is missing.
-    #[error(
-        "{file} is missing. It stores this broker's votes in Raft elections. Rebuilding it needs a \
-         majority of the brokers, so start the others and then this one. If that is not possible, restore \
-         the file or see docs/recovery.md"
-    )]
+    #[error("{file} is missing. It stores this broker's votes in Raft elections. {STATE_REBUILD_ADVICE}")]
     Missing { file: PathBuf },
     /// A shard's file of Raft terms and votes is missing, and so are all logs. The broker may have been given the wrong
     /// directory, so it does not try to rebuild the file from its peers.
     #[error(
         "{file} is missing, and so are all logs: this data directory has been emptied. Restore its \
-         contents. If they are lost, run `raftline cluster replace` with this broker's id. Once the \
-         command waits for this broker, delete the directory's remaining files and start this broker with \
-         --join"
+         contents. If they are lost, run `raftline cluster replace` with this broker's id. When it prints \
+         `waiting for broker`, start this broker with an empty data directory and --join"
     )]
     Emptied { file: PathBuf },
     /// A shard's floors file, which records how far each log was fsynced, is missing or corrupt.
     #[error(
-        "{file} is {what}. Without it, the broker cannot tell whether its logs lost data. It can recover \
-         with the help of a majority of the brokers, so start the others and then this one. If that is not \
-         possible, restore the file or see `raftline cluster restore`"
+        "{file} is {what}. Without it, the broker cannot tell whether its logs lost data. \
+         {STATE_REBUILD_ADVICE}"
     )]
     Floors {
         file: PathBuf,
@@ -66,17 +60,17 @@ pub enum ShardDirsError {
     },
     /// A part of the directory was replaced by a copy.
     #[error(
-        "the broker's state file {file} is a copy, while the rest of the data directory is the original, \
-         so acknowledged data may be missing. Put the original file back"
+        "{file} was replaced by a copy, for example from a backup, so the broker cannot tell whether \
+         acknowledged data is missing. If you still have the original file, put it back"
     )]
     Copied { file: PathBuf },
     /// A shard's file of Raft terms and votes is an old copy: it has been opened fewer times than the identity file
     /// records.
     #[error(
-        "{file} is an old copy, so it lacks this broker's recent votes in Raft elections. Put the latest \
-         file back. If that file is lost, run `raftline cluster replace` with this broker's id. Once the \
-         command waits for this broker, start it with an empty data directory and --join. Detail: found \
-         revision {found} of the file, expected {promised}"
+        "{file} is an old copy (revision {found} instead of {promised}), so it lacks this broker's recent \
+         votes in Raft elections. If you still have the newer file, put it back. Otherwise run `raftline \
+         cluster replace` with this broker's id. When it prints `waiting for broker`, start this broker \
+         with an empty data directory and --join"
     )]
     Older {
         file: PathBuf,
@@ -225,9 +219,10 @@ pub(crate) fn torn_logs<D: Disk>(replayed: Replayed, state: &StateFile<D>) -> BT
     homeless.retain(|group| state.get(*group).floor > Position::ZERO);
     if !homeless.is_empty() {
         let groups: Vec<_> = homeless.iter().map(GroupId::to_string).collect();
-        tracing::warn!(groups = %groups.join(","), "the log directories of some replicas are missing from \
-            `groups/` in the data directory. Do not put them back if other replicas exist, because they \
-            may lack the latest writes. Run `raftline cluster health` to follow their rebuild");
+        tracing::warn!(groups = %groups.join(","), "some log directories are missing from `groups/` in the \
+            data directory; `groups` lists their names. The broker rebuilds each from the partition's \
+            other replicas. Restore a directory yourself only if no other replica exists, because it may \
+            lack the latest writes. See `raftline cluster health`");
     }
     state.groups().map(|(group, _)| group).filter(|_| is_torn).collect()
 }

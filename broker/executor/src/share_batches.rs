@@ -152,8 +152,14 @@ pub fn dead_letters(
 const fn message(cause: Cause) -> &'static str {
     match cause {
         Cause::Rejected => "A consumer rejected the record.",
-        Cause::DeliveryLimit => "The record reached the group's limit of delivery attempts.",
-        Cause::AgeLimit => "The record exceeded the group's age limit.",
+        Cause::DeliveryLimit => {
+            "The record reached the group's limit of delivery attempts, \
+            share.delivery.count.limit."
+        }
+        Cause::AgeLimit => {
+            "The record's timestamp is older than the group's age limit, \
+            raftline.record.age.max.ms."
+        }
     }
 }
 

@@ -56,8 +56,8 @@ pub enum IdentityError {
     /// The directory has data but no identity file.
     #[error(
         "the data directory {} has data (it contains `{entry}`) but no identity file. For a new broker, \
-         choose an empty directory. Otherwise restore the file `{file}` from a backup newer than the \
-         broker's last successful start, or replace the directory (docs/recovery.md)",
+         choose an empty directory. Otherwise restore the file `{file}` from a backup, if the broker has \
+         not started since that backup, or replace the directory (docs/recovery.md)",
         directory.display(),
         file = file::NAME
     )]
@@ -68,9 +68,9 @@ pub enum IdentityError {
     },
     /// The identity file is corrupt.
     #[error(
-        "the identity file {} is damaged ({reason}). Restore it from a backup newer than the broker's last \
-         successful start. If you have none, run `raftline cluster replace` with this broker's id, then \
-         start it with an empty data directory and --join",
+        "the identity file {} is damaged. Restore it from a backup, if the broker has not started since \
+         that backup. Otherwise run `raftline cluster replace` with this broker's --node-id, then start \
+         the broker with an empty data directory and --join. Detail: {reason}",
         path.display()
     )]
     Damaged { path: PathBuf, reason: String },
@@ -111,8 +111,8 @@ pub enum IdentityError {
     },
     /// The directory is a copy.
     #[error(
-        "the data directory {} is a copy, not the original that the broker last ran on, so it may lack \
-         acknowledged data. Put the original back",
+        "the data directory {} is a copy: its files were copied or restored after the broker last ran, so \
+         it may lack acknowledged data. Put the original back if you still have it",
         directory.display()
     )]
     Copied { directory: PathBuf },
@@ -131,8 +131,8 @@ pub enum IdentityError {
     },
     /// A copy overwrote the directory's files in place, or a part of the directory is missing.
     #[error(
-        "the data directory {} {}, so it may lack acknowledged data (its bookkeeping file `{note}` is \
-         {what}). Put the original directory back",
+        "the data directory {} {} (its file `{note}` is {what}), so it may lack acknowledged data. Put the \
+         original directory back if you still have it",
         directory.display(),
         if *what == "missing" { "is incomplete" } else { "was overwritten by a copy" },
         note = rollback_marker::NAME
@@ -159,8 +159,8 @@ pub enum IdentityError {
     },
     /// The directory created a new cluster, although this broker is a member of an existing one.
     #[error(
-        "{reason} If you do want two clusters, give this broker addresses that the first cluster does not \
-         use, and delete {}",
+        "{reason} To keep both clusters instead, give this broker addresses that the first cluster does not \
+         use, and delete {}, which blocks the start",
         file.display()
     )]
     SecondCluster { file: PathBuf, reason: String },

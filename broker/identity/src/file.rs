@@ -333,22 +333,29 @@ fn decode(bytes: &[u8]) -> Result<(IdentityRecord, Option<FileId>), DecodeError>
     }
     let layout: Layout = toml::from_str(body).map_err(|error| DecodeError::Damaged(error.to_string()))?;
     let peers = layout.peers.iter().map(|(node, incarnation)| {
-        let node: u32 = node.parse().map_err(|_| damaged("another broker's id is not a number"))?;
+        let node: u32 =
+            node.parse().map_err(|_| damaged("its list of the cluster's brokers has an invalid id"))?;
         Ok((NodeId(node), hexadecimal(incarnation)?))
     });
     let addresses = layout.addresses.into_iter().map(|(node, address)| {
-        let node: u32 = node.parse().map_err(|_| damaged("another broker's id is not a number"))?;
+        let node: u32 =
+            node.parse().map_err(|_| damaged("its list of the cluster's brokers has an invalid id"))?;
         Ok((NodeId(node), address))
     });
     let peer_starts = layout.peer_starts.iter().map(|(node, last)| {
-        let node: u32 = node.parse().map_err(|_| damaged("another broker's id is not a number"))?;
+        let node: u32 =
+            node.parse().map_err(|_| damaged("its list of the cluster's brokers has an invalid id"))?;
         let mut parts = last.split(' ');
         let number = parts.next().and_then(|part| part.parse().ok());
-        let number = number.ok_or_else(|| damaged("its entry for another broker is invalid"))?;
+        let number =
+            number.ok_or_else(|| damaged("its list of the cluster's brokers has an invalid entry"))?;
         let boot = parts.next().and_then(|part| u64::from_str_radix(part, 16).ok());
-        let boot = boot.map(BootId).ok_or_else(|| damaged("its entry for another broker is invalid"))?;
+        let boot = boot
+            .map(BootId)
+            .ok_or_else(|| damaged("its list of the cluster's brokers has an invalid entry"))?;
         let recorded = parts.next().map_or(Ok(0), str::parse);
-        let recorded = recorded.map_err(|_| damaged("its entry for another broker is invalid"))?;
+        let recorded =
+            recorded.map_err(|_| damaged("its list of the cluster's brokers has an invalid entry"))?;
         Ok((NodeId(node), StartStamp { number, boot, recorded }))
     });
     let cluster_id = match layout.cluster_id {

@@ -106,7 +106,7 @@ impl Identity {
         let lock = lock(directory)?;
         conflict::check(directory)?;
         ballast::remove_if_disk_full(directory)
-            .map_err(|error| io_error("check or free the disk space for startup in", directory, error))?;
+            .map_err(|error| io_error("check the free disk space in", directory, error))?;
         let (mut facts, is_copy, formatted) = match file::read(directory)? {
             Some(found) => (found.facts, found.is_copy, false),
             None => {

@@ -30,7 +30,11 @@ pub fn free_ports(count: usize) -> io::Result<Vec<u16>> {
     let first = PORTS.start + u16::try_from(rng).unwrap_or_default();
     let free: Vec<u16> = (first..PORTS.end).chain(PORTS.start..first).filter_map(take).take(count).collect();
     if free.len() < count {
-        return Err(io::Error::new(io::ErrorKind::AddrNotAvailable, "too few ports are free"));
+        let text = format!(
+            "only {} of {count} loopback ports could be opened. Check the limit on open files (ulimit -n)",
+            free.len()
+        );
+        return Err(io::Error::new(io::ErrorKind::AddrNotAvailable, text));
     }
     Ok(free)
 }

@@ -262,9 +262,9 @@ async fn release_directory(identity: &Arc<Identity>, is_right: bool) {
         Ok(Err(error)) => {
             tracing::warn!(
                 %error,
-                "failed to update the `identity` file in the data directory. No records are affected. The \
-                 file helps to detect other brokers that were restored from an old backup, so that check \
-                 is weaker after a restart. Check this broker's disk"
+                "failed to save the other brokers' progress in the `identity` file. No records are \
+                 affected. After its next restart, this broker may not notice if another broker runs on an \
+                 old backup"
             )
         }
         Err(error) => {

@@ -76,6 +76,9 @@ enum LinkFailure {
     Broke(String),
 }
 
+const HANDSHAKE_TIMED_OUT: &str = "the handshake timed out";
+const UNKNOWN_REPLY: &str = "the other broker sent an unknown kind of reply to the handshake";
+
 /// What a failed connection attempt revealed about the peer's address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum AddressState {
@@ -218,8 +221,8 @@ impl Dialler {
         let queue = self.shared.known.with_peer(self.peer, |peer| Arc::clone(peer.queues.queue(class)));
         let queue = queue.ok_or_else(|| {
             LinkFailure::PeerRejected(
-                "that broker is no longer a member of this cluster. This is expected just after its \
-                 removal. Otherwise check the members with `raftline cluster nodes`"
+                "the other broker is no longer a member of this cluster. If it was just removed, no action \
+                 is needed. Otherwise check the members with `raftline cluster nodes`"
                     .to_owned(),
             )
         })?;
@@ -236,7 +239,7 @@ impl Dialler {
             timeout(limits::PEER_HANDSHAKE_TIMEOUT, OutboundConnection::handshake(socket, class, frames))
                 .await
         else {
-            let error = "the handshake timed out".to_owned();
+            let error = HANDSHAKE_TIMED_OUT.to_owned();
             return Err(LinkFailure::NotReached { error, found: AddressState::Listener });
         };
         let (line, verdict) = called?;
@@ -244,7 +247,7 @@ impl Dialler {
             Some(Verdict::Welcome(welcome)) => welcome,
             Some(Verdict::Refusal(refusal)) => return Err(LinkFailure::Refused(refusal)),
             None => {
-                let error = "the other broker sent an unknown kind of reply to the handshake".to_owned();
+                let error = UNKNOWN_REPLY.to_owned();
                 return Err(LinkFailure::NotReached { error, found: AddressState::Listener });
             }
         };
@@ -296,7 +299,7 @@ impl Dialler {
 
     /// Logs a failure, with a rate limit for identical messages.
     fn log(&mut self, ended: &LinkFailure, text: String) {
-        let (peer, address) = (self.peer, &self.address);
+        let (own, peer, address) = (self.shared.local.identity.node(), self.peer, &self.address);
         let now = self.clock.monotonic();
         let is_starting = now.since(self.began) < limits::PEER_START_GRACE;
         if matches!(ended, LinkFailure::NotReached { .. }) && self.reach == Reach::Never && is_starting {
@@ -314,8 +317,16 @@ impl Dialler {
                     _ if text.contains(connection::FIRST_RELEASE) => "its version",
                     AddressState::Nothing => "its address and the network",
                     AddressState::ClosedPort => "that it is running",
+                    _ if text.contains("TLS handshake") => {
+                        "that it is running, with the same --peer-tls as this broker"
+                    }
+                    _ if text == HANDSHAKE_TIMED_OUT => {
+                        "that it is not overloaded, and that the address is its gRPC listener"
+                    }
+                    _ if text == UNKNOWN_REPLY => "that both brokers run the same version of Raftline",
                     AddressState::Listener | AddressState::NoFrames => {
-                        "that the address is its gRPC listener, and that its version and --peer-tls match"
+                        "that the address is its gRPC listener, and that both brokers have the same version and \
+                         --peer-tls setting"
                     }
                 };
                 tracing::warn!(%peer, %address, error = %text, "broker {peer} cannot be reached: retrying. \
@@ -327,10 +338,12 @@ impl Dialler {
             }
             // If the rejection persists, this broker stops and logs the reason.
             LinkFailure::Refused(refusal) if refusal.reason() == RefusalReason::UnknownNode => {
-                tracing::warn!(%peer, %address, reason = %text, "broker {peer} refused the connection")
+                tracing::warn!(%peer, %address, reason = %text,
+                    "this broker (broker {own}) cannot connect to broker {peer}")
             }
             LinkFailure::Refused(_) => {
-                tracing::error!(%peer, %address, reason = %text, "broker {peer} refused the connection")
+                tracing::error!(%peer, %address, reason = %text,
+                    "this broker (broker {own}) cannot connect to broker {peer}")
             }
             LinkFailure::PeerRejected(_) => {
                 tracing::error!(%peer, %address, reason = %text, "this broker refuses to connect to broker {peer}")

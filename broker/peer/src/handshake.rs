@@ -153,9 +153,9 @@ impl Local {
         let ours = self.identity.incarnation();
         if hello.to_incarnation != 0 && hello.to_incarnation != ours.0 {
             let text = format!(
-                "the fault is on broker {node}, whose data directory was emptied or swapped (its id is now \
-                 {ours}, but broker {} expects {}). Restore the original directory. If it is lost, run \
-                 `raftline cluster replace {node}`",
+                "the data directory of broker {node} was emptied or swapped since broker {} last connected. \
+                 Restore the original directory on broker {node}. If that directory is lost, run `raftline \
+                 cluster replace {node}`. Detail: the directory's id is {ours} instead of {}",
                 hello.from_node,
                 Incarnation(hello.to_incarnation)
             );
@@ -182,8 +182,8 @@ impl Local {
             let members: Vec<String> = self.members.members().iter().map(NodeId::to_string).collect();
             let text = format!(
                 "broker {from} is not among this cluster's brokers ({}). This is normal if it has only just \
-                 joined. Otherwise check its --node-id, or add it to the cluster by starting it with --join \
-                 and an empty data directory",
+                 joined. Otherwise check the --node-id of broker {from}, or start broker {from} with \
+                 --join and an empty data directory",
                 members.join(", ")
             );
             return Err(self.refusal(RefusalReason::UnknownNode, hello, text));
@@ -317,9 +317,9 @@ pub fn reports_removal(message: &str, node: NodeId) -> bool {
 
 fn other_disk(node: NodeId, known: Incarnation, found: Incarnation) -> String {
     format!(
-        "the data directory of broker {node} was emptied or swapped (its id is {found} instead of {known}). \
-         Restore the original directory. If it is lost, run `raftline cluster replace {node}` and restart \
-         broker {node}"
+        "the data directory of broker {node} was emptied or swapped. Restore the original directory. If \
+         that directory is lost, run `raftline cluster replace {node}` and restart broker {node}. Detail: \
+         the directory's id is {found} instead of {known}"
     )
 }
 
@@ -328,12 +328,12 @@ fn old_copy(node: NodeId, outdated: Rollback) -> String {
         Rollback::Started { known, found } => format!(
             "broker {node} runs on an old copy of its data directory, which may lack acknowledged writes. \
              Restore the original directory. If it is lost, run `raftline cluster replace {node}`. Detail: \
-             its count of broker starts is {found}, but had already reached {known}"
+             the directory's start counter went back from {known} to {found}"
         ),
         Rollback::Recorded { known, found } => format!(
             "broker {node} runs on an old copy or disk snapshot of its data directory, which lacks \
              acknowledged writes. Restore the original directory. If it is lost, run `raftline cluster \
-             replace {node}`. Detail: its write counter went back from {known} to {found}"
+             replace {node}`. Detail: the directory's write counter went back from {known} to {found}"
         ),
     }
 }
@@ -506,7 +506,7 @@ mod tests {
             let refusal = one.check_hello(&Hello { from_boot: boot, ..old.clone() }).unwrap_err();
             assert_eq!(refusal.reason(), RefusalReason::OldCopy);
             let text = refusal.message;
-            assert!(text.contains("starts is 1, but had already reached 2"), "{text}");
+            assert!(text.contains("start counter went back from 2 to 1"), "{text}");
         }
         let twin = Hello { from_boot: 0x44, ..next.hello(NodeId(1)) };
         assert_eq!(one.check_hello(&twin).unwrap_err().reason(), RefusalReason::OldCopy);

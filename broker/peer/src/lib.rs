@@ -379,10 +379,9 @@ impl SharedPeers {
         // The write blocks, so it runs on another thread. The process stops only after the mark is written.
         tokio::task::spawn_blocking(move || {
             if let Err(error) = shared.local.identity.mark_refused(&message) {
-                tracing::error!(%error, "the cluster rejected this broker's data directory (--data-dir), \
-                    and the broker failed to save that fact. Do not start a broker on this directory \
-                    again, because acknowledged records could be lost. The reason for the rejection: \
-                    {message}");
+                tracing::error!(%error, "failed to mark the data directory as rejected by the cluster, so a \
+                    restart on it is not blocked. Do not start a broker on this directory again, because \
+                    acknowledged records could be lost. The next error gives the reason for the rejection");
             }
             shared.refused.send_replace(Some(Rejection { message, is_old_copy: true }));
         });
@@ -398,9 +397,9 @@ impl SharedPeers {
             Ok(Err(error)) => {
                 tracing::warn!(
                     %error,
-                    "failed to update the `identity` file in the data directory. No records are affected. \
-                     The file helps to detect other brokers that were restored from an old backup, so that \
-                     check is weaker after a restart. Check this broker's disk"
+                    "failed to save the other brokers' progress in the `identity` file. No records are \
+                     affected. After its next restart, this broker may not notice if another broker runs \
+                     on an old backup"
                 )
             }
         }

@@ -27,10 +27,10 @@ impl SharedPeers {
             return;
         }
         let reason = format!(
-            "This broker started a second cluster named `{name}` by mistake. It is broker {node} of a \
-             running cluster, but was started on a new data directory without --join. Restore its original \
-             directory (id {expected}). If it is lost, run `raftline cluster replace {node}` against \
-             broker {other}, then start this broker with an empty directory and --join.",
+            "Broker {node} already belongs to a running cluster `{name}`, but was started on a new data \
+             directory without --join, and so created a second cluster. Put the original directory back. \
+             If that directory is lost, run `raftline cluster replace {node}` against broker {other}, then \
+             start this broker with an empty directory and --join.",
             name = hello.cluster_name,
             other = hello.from_node,
         );

@@ -199,9 +199,9 @@ impl JournalContent {
         for half in 0..2 {
             let Some(header) = LapHeader::read(file, half)? else { continue };
             if owner.is_some_and(|owner| owner != header.owner) {
-                let text = "this write-ahead journal belongs to another data directory. Put this broker's \
-                    own journal back. If that journal is lost, delete this file. Replicas that then lack \
-                    entries are repaired from other brokers";
+                let text = "this write-ahead journal belongs to another data directory. Replace it with \
+                    this broker's original journal, or delete it if the original is lost. Replicas that \
+                    then lack entries are repaired from other brokers";
                 return Err(io::Error::new(io::ErrorKind::InvalidData, text));
             }
             if content.read_lap(file, header)? && header.file_bytes() == len {

@@ -80,7 +80,7 @@ pub(super) enum StateChange {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SlotError {
     /// The slot contains only zeros.
-    #[error("the record contains only zeros")]
+    #[error("the data there is all zeros")]
     Empty,
     /// The slot's checksum does not match.
     #[error("checksum mismatch: {stored:08x} stored, {computed:08x} computed")]
@@ -107,10 +107,7 @@ pub enum SlotError {
         found: u64,
     },
     /// A record from another file, after a lost or misdirected write.
-    #[error(
-        "a lost or misplaced disk write left data from another revision of this file there (revision \
-        {found} instead of {expected})"
-    )]
+    #[error("the data there is from another revision of the file ({found} instead of {expected})")]
     Generation {
         /// How often the file of Raft terms and votes has been opened (its generation), according to its header.
         expected: u32,
@@ -118,7 +115,7 @@ pub enum SlotError {
         found: u32,
     },
     /// A kind that this version does not know.
-    #[error("the record has the unknown kind {found}")]
+    #[error("the data there has the unknown type {found}")]
     Kind { found: u8 },
 }
 

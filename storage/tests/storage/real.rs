@@ -191,7 +191,7 @@ fn errors_name_the_file() {
     let file = disk.create(&path).unwrap();
     file.write_at(&[IoSlice::new(b"four")], 0).unwrap();
     assert!(disk.create(&path).is_err_and(|error| error.kind() == std::io::ErrorKind::AlreadyExists));
-    assert!(file.read(0, 5).unwrap_err().to_string().contains("4 bytes long, but at least 5 were written"));
+    assert!(file.read(0, 5).unwrap_err().to_string().contains("only 4 bytes, but at least 5 were written"));
     assert!(disk.free_bytes(root.path()).unwrap() > 0);
 }
 

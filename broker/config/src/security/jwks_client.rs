@@ -65,17 +65,14 @@ impl Proxy {
             let response = sender.send_request(request).await?;
             ensure!(
                 response.status().is_success(),
-                "the proxy rejected the CONNECT request with status {}",
+                "it rejected the CONNECT request with status {}",
                 response.status()
             );
             Ok(hyper::upgrade::on(response).await?)
         };
         let tunnel = tokio::join!(opening, connection.with_upgrades()).0?;
         // In TLS the client speaks first, so nothing has been read beyond the proxy's answer.
-        let tunnel = tunnel
-            .downcast::<TokioIo<TcpStream>>()
-            .ok()
-            .context("the connection through the proxy was lost")?;
+        let tunnel = tunnel.downcast::<TokioIo<TcpStream>>().ok().context("the connection was lost")?;
         Ok(tls::handshake(tunnel.io.into_inner(), address, tls).await?)
     }
 }
@@ -116,7 +113,10 @@ async fn connect(
         Ok(stream) => Ok(stream),
         // The variable is often set for a whole machine, while the issuer is on the internal network.
         Err(error) => tls::connect(&address, Some(tls)).await.with_context(|| {
-            format!("the proxy {} failed ({error:#}), and so did a direct connection", proxy.address)
+            format!(
+                "the proxy {} failed: {error:#}. A direct connection to {address} also failed",
+                proxy.address
+            )
         }),
     }
 }

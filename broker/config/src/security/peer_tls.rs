@@ -64,7 +64,8 @@ impl PeerConnector {
             (true, PeerTls::Optional) => tls::connect(address, None).await,
             (true, _) => Err(io::Error::new(
                 io::ErrorKind::ConnectionReset,
-                "the other broker did not answer the TLS handshake: it has stopped, or runs without --peer-tls",
+                "the other broker did not answer the TLS handshake: it has stopped, or runs without \
+                 --peer-tls",
             )),
         }
     }

@@ -68,9 +68,8 @@ impl TokenKeys {
                         None => "All OAuth logins fail",
                     };
                     Some(format!(
-                        "the token issuer's public keys (--oauth-jwks) cannot be read: {error:#}. {effect} \
-                         until a retry succeeds. Check that this broker can read the --oauth-jwks file or \
-                         URL"
+                        "the token issuer's public keys (--oauth-jwks) cannot be read. {effect} until a \
+                         retry succeeds. Cause: {error:#}"
                     ))
                 }
             };

@@ -38,8 +38,8 @@ fn match_hostname(values: &mut Values, hostname: Option<&str>) -> Result<(), Con
     let found = names.find_map(|name| pattern.capture(name)).ok_or_else(|| {
         let expected = format!(
             "a pattern that matches this machine's host name, `{}`. Note that {{id}} does not match 0, \
-             because node ids start at 1. If hosts are numbered from 0, write {{id-1}}, which says that a \
-             host's number is its node id minus 1",
+             because node ids start at 1. If hosts are numbered from 0, write {{id-1}}, which gives host 0 \
+             the node id 1",
             hostname.escape_debug()
         );
         invalid(values, KEY, expected)

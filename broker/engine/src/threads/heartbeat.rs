@@ -46,6 +46,23 @@ pub enum HeartbeatEvent {
     Stop,
 }
 
+impl HeartbeatEvent {
+    /// Describes the event for the log.
+    fn description(&self) -> String {
+        match self {
+            Self::Sign { from, .. } => format!("a heartbeat from broker {from}"),
+            Self::Joined { peer } => format!("broker {peer} joined"),
+            Self::Connected { peer, .. } => format!("broker {peer} connected"),
+            Self::Disconnected { peer, .. } => format!("broker {peer} disconnected"),
+            Self::Refused { peer } => format!("broker {peer} refused a connection"),
+            Self::Full(true) => "this broker's disk is full".to_owned(),
+            Self::Full(false) => "this broker's disk has space again".to_owned(),
+            Self::TrustClock { .. } => "an operator confirmed this broker's clock".to_owned(),
+            Self::Draining | Self::Stop => "this broker is stopping".to_owned(),
+        }
+    }
+}
+
 /// The sender of events to the heartbeat thread. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct HeartbeatSender(SyncSender<HeartbeatEvent>);
@@ -70,7 +87,7 @@ impl HeartbeatSender {
     pub fn send(&self, news: HeartbeatEvent) {
         if let Err(TrySendError::Full(news)) = self.0.try_send(news) {
             tracing::warn!(
-                ?news,
+                news = news.description(),
                 "this broker is too busy to process all heartbeats, so it may be slow to notice that \
                  another broker went down or came back. If this repeats, check its CPU load"
             );
@@ -276,8 +293,7 @@ impl<S: PeerSender> HeartbeatThread<S> {
             }
             LivenessChange::Condition(Condition { stuck, full, slow, clock_off, .. }) => {
                 let ills = [
-                    (!stuck.is_empty())
-                        .then_some("it is stalled on some of its partitions, usually because its disk hangs"),
+                    (!stuck.is_empty()).then_some("some of its partitions are stalled"),
                     full.then_some("its disk is full"),
                     slow.then_some("its disk is slow"),
                     clock_off.then_some(
@@ -286,8 +302,8 @@ impl<S: PeerSender> HeartbeatThread<S> {
                     ),
                 ];
                 let ills: Vec<&str> = ills.into_iter().flatten().collect();
-                tracing::warn!(%peer, "broker {peer} is unhealthy: {}. Check that broker's machine and its \
-                    log", ills.join("; "));
+                tracing::warn!(%peer, "broker {peer} is unhealthy: {}. Check broker {peer}'s machine and \
+                    its log", ills.join(", and "));
             }
         }
     }

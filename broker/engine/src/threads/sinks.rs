@@ -216,9 +216,9 @@ impl TurnReplies {
                 // The shard was stuck, and the request has already received an error.
                 None => tracing::debug!(
                     request = request.0,
-                    ?reply,
-                    "a client's request finished late, after the broker had stalled and answered it with \
-                     an error. The late result was discarded. No action is needed"
+                    reply = "discarded",
+                    "a request finished after this broker had stalled and sent the client an error. The \
+                     request may have taken effect despite that error. No action is needed"
                 ),
             }
         }

@@ -55,8 +55,8 @@ pub enum ServeError {
     Metadata { reason: String },
     /// The data directory is a copy of another one. Starting with `--adopt-copy-token` and this token accepts it.
     #[error(
-        "{reason}. The copy is safe to use only if the broker has been stopped since before the copy was \
-         made. In that case, start with --adopt-copy-token {token}"
+        "{reason}. If you made the copy while the broker was stopped, and the broker has not run since, \
+         start with --adopt-copy-token {token}. Otherwise see `raftline cluster replace`"
     )]
     Copy { reason: String, token: String },
     /// Other brokers still run Raftline's first release, which does not support a rolling upgrade to this version.

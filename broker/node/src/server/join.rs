@@ -215,9 +215,19 @@ async fn fetch_members(config: &Config, identity: &Identity, peers: &Peers) -> R
     let mut told = BTreeMap::new();
     loop {
         for address in &config.join {
-            let asked = match peers.connect(address).await {
+            let connected = peers.connect(address).await;
+            let is_connected = connected.is_ok();
+            let asked = match connected {
                 Ok(broker) => broker.describe_members(config.node).await,
                 Err(error) => Err(Status::unavailable(raftline_peer::error_chain(&error))),
+            };
+            // A broker that answered gives its own advice.
+            let advice = match &asked {
+                Err(status) if !is_connected || std::error::Error::source(status).is_some() => {
+                    ". If this persists, check that the broker is running, and that --join names its gRPC \
+                     address"
+                }
+                _ => "",
             };
             let why = match asked {
                 Ok(members) => {
@@ -254,8 +264,7 @@ async fn fetch_members(config: &Config, identity: &Identity, peers: &Peers) -> R
                 tracing::warn!(
                     address,
                     why,
-                    "cannot join through the broker at {address} yet: retrying. If that broker stays \
-                     unreachable, check that it is running, and that --join names its gRPC address"
+                    "cannot join through the broker at {address} yet: retrying{advice}"
                 );
             }
         }

@@ -34,9 +34,9 @@ pub(super) async fn refuse_old_peers(config: &Config) -> Result<(), ServeError> 
 pub(super) fn copy_policy(config: &Config) -> CopyPolicy {
     if config.copies == CopyPolicy::Adopted {
         tracing::warn!(
-            "--adopt-copy disables the check for outdated copies of the data directory, and starting from such a \
-             copy can lose acknowledged records. Remove the flag after this start, or use --adopt-copy-token, \
-             which works only once"
+            "--adopt-copy disables the check for a copied data directory, so an outdated copy would go \
+             unnoticed and could lose acknowledged records. Remove the flag. If the broker then finds a \
+             copy, it prints an --adopt-copy-token for that copy only"
         );
         return CopyPolicy::Adopted;
     }

@@ -7,6 +7,7 @@ use raftline_config::Config;
 use raftline_identity::{Identity, IdentityError};
 use raftline_peer::{Peers, reports_removal};
 use std::fs::File;
+use std::io::ErrorKind;
 use std::path::Path;
 
 /// Locks the data directory. If it belongs to a removed broker and the configuration allows it, renames it first and
@@ -21,12 +22,21 @@ pub(super) fn claim_or_replace(config: &mut Config) -> Result<Identity, ServeErr
         return Ok(claimed?);
     }
     rename(&config.data_dir).map_err(|error| {
+        let advice = match error.kind() {
+            ErrorKind::PermissionDenied => "Make its parent directory writable",
+            ErrorKind::ResourceBusy => {
+                "A mount point cannot be renamed, so move its contents away and start with --join"
+            }
+            _ => "Move its contents away and start with --join",
+        };
         let cause = format!(
-            "failed to rename the old data directory {}: {error}. Make its parent directory writable. If it \
-             is a mount point, move its contents away yourself and start with --join",
+            "failed to rename the old data directory {}: {error}. {advice}",
             config.data_dir.display()
         );
-        io("cannot rejoin after removal", std::io::Error::new(error.kind(), cause))
+        io(
+            "this broker was removed from the cluster and cannot rejoin",
+            std::io::Error::new(error.kind(), cause),
+        )
     })?;
     config.join = join;
     Ok(claim(config)?)
@@ -56,9 +66,9 @@ pub(super) async fn wait_if_removed(
 /// removal before the transport has recorded it.
 pub(super) fn record_removal(ended: &Result<(), ServeError>, config: &Config, identity: &Identity) {
     if let Some(Err(error)) = removal_message(ended, config).map(|message| identity.mark_refused(message)) {
-        tracing::warn!(%error, "failed to record this broker's removal in its data directory. Check the \
-            disk. To rejoin the cluster, start the broker twice: the first start only records the removal \
-            and exits");
+        tracing::warn!(%error, "failed to record this broker's removal in its data directory. If the broker \
+            should stay removed, no action is needed. Otherwise --rejoin-after-removal takes one extra \
+            restart: the next start records the removal and exits");
     }
 }
 

@@ -36,9 +36,7 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), &
                 return Err("the change registers a broker that already has a different data directory");
             }
             if image.removed.contains(&(broker.node, broker.incarnation)) {
-                return Err(
-                    "the change registers a broker with a data directory that was removed from the cluster",
-                );
+                return Err("the change registers a removed broker again with its old data directory");
             }
             Arc::make_mut(&mut image.brokers).insert(broker.node, broker.clone());
         }

@@ -113,20 +113,20 @@ pub(super) fn remove(
             ));
         }
         None => {
-            return refuse("there is no such broker: `raftline cluster nodes` lists the brokers".to_string());
+            return refuse("there is no such broker. `raftline cluster nodes` lists the brokers".to_string());
         }
     }
     let held = image.topics.replicas_on(node);
     if is_lost && alive.contains(&node) {
         return refuse(format!(
-            "the broker is up, or was a moment ago, and only a broker that is down can be replaced. To \
-             retire a running broker, run `raftline cluster remove {node}`. To discard its data instead, \
-             stop the broker and try again"
+            "the broker is up, or was a moment ago. To replace it and discard its data, stop it and try \
+             again. To retire it without losing data, drain it with `raftline cluster drain {node}` before \
+             you remove it"
         ));
     }
     if !is_lost && held > 0 {
         return refuse(format!(
-            "the broker still has {held} replicas: run `raftline cluster drain {node}` first"
+            "the broker still has {held} replicas. Run `raftline cluster drain {node}` first"
         ));
     }
     let change = voters(situation, VoterChange::Remove(node));
@@ -134,7 +134,7 @@ pub(super) fn remove(
     let is_voter = voting.contains(&node);
     if is_voter && voting.len() == 1 && change.is_none() {
         return refuse(
-            "the broker has the only copy of the cluster's metadata: add another broker first".to_string(),
+            "the broker has the only copy of the cluster's metadata. Add another broker first".to_string(),
         );
     }
     if is_lost {

@@ -273,7 +273,8 @@ const BACKOFF_MAX: ConfigKey = key(
     int(0, 365 * DAY_MS),
     "0",
     "The longest delay before a record is delivered again. The delay starts at raftline.retry.backoff.ms \
-     and doubles after each failed delivery, up to this value. A lower value keeps the delay constant.",
+     and doubles after each failed delivery, up to this value. If this value is below \
+     raftline.retry.backoff.ms, the delay does not grow.",
 );
 const BACKOFF: ConfigKey = key(
     "raftline.retry.backoff.ms",
@@ -284,7 +285,7 @@ const BACKOFF: ConfigKey = key(
 );
 const OFFSET_RESET: ConfigKey = key(
     "share.auto.offset.reset",
-    text("earliest, latest, or by_duration: and an ISO 8601 duration, such as by_duration:PT2H"),
+    text("earliest, latest or by_duration:DURATION, where DURATION is in ISO 8601 format, such as PT2H"),
     "latest",
     "Where the group starts to read a topic that it has not read before: at the earliest record, at the \
      latest, or a given time ago (by_duration:PT2H for two hours).",

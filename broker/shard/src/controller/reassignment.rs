@@ -48,8 +48,8 @@ pub(super) fn place(
             Some(changes) if !changes.returning.is_empty() => {
                 let why = format!(
                     "the reassignment of {name}/{index} cannot be cancelled, because it restores a lost \
-                     replica. It finishes by itself once all brokers of the partition are running. To use \
-                     other brokers, run `raftline partition move --replicas`"
+                     replica. To let it finish, start the broker that lost the replica. To rebuild the \
+                     replica on another broker instead, run `raftline partition move --replicas`"
                 );
                 return Err(ControllerError::InvalidAssignment { why });
             }
@@ -64,10 +64,10 @@ pub(super) fn place(
     let changes = changes_of(partition);
     if let Some(node) = wanted.iter().find(|node| changes.lost.contains(node)) {
         let why = format!(
-            "broker {node} has lost its replica of this partition. It can get a new one only after the \
-             cluster has removed the lost replica. Try again in a moment"
+            "broker {node} cannot get a new replica of {name}/{index} yet, because the replica that it lost \
+             still counts as a member of the partition. Try again in a moment"
         );
-        return Err(refused(why));
+        return Err(ControllerError::InvalidAssignment { why });
     }
     let mut placed = with_target_replicas(partition, &wanted);
     if let Some(changes) = &mut placed.changes {
@@ -137,14 +137,18 @@ fn witnesses(
     match of_wanted[..] {
         [] => Ok(witnesses),
         [node] if wanted.len() >= 3 && wanted.first() != Some(node) => Ok(witnesses),
-        [.., node] => {
-            let rule = match of_wanted.len() {
-                1 if wanted.len() < 3 => "so the list needs at least two full replicas as well",
-                1 => "so it cannot be first in the list, which is the preferred leader's place",
-                _ => "and so is another broker in the list. Keep only one witness",
-            };
-            Err(format!("broker {node} is a witness of the partition (a replica that only votes), {rule}"))
-        }
+        [node] if wanted.len() < 3 => Err(format!(
+            "broker {node} is a witness of the partition, and stores no records. The list also needs at \
+             least two full replicas, which store records. Add a broker to the list"
+        )),
+        [node] => Err(format!(
+            "broker {node} is a witness of the partition, and stores no records, so it cannot be first in \
+             the list. The first broker is the preferred leader"
+        )),
+        [.., other, node] => Err(format!(
+            "brokers {other} and {node} would both be witnesses, which vote but store no records. Keep only \
+             one witness in the list. A broker that has been a witness of the partition stays one"
+        )),
     }
 }
 

@@ -208,8 +208,9 @@ pub(super) fn why_needed(image: &MetadataImage, node: NodeId, removal: Removal) 
     });
     if !stuck.is_empty() {
         return Some(format!(
-            "without this broker, too few replicas of {stuck} would remain to form a majority. Start the \
-             broker with its data directory. If that directory is lost, see `raftline partition recover`"
+            "without it, too few replicas of {stuck} would remain to form a majority. If broker {node} \
+             still has its data directory, start that broker instead. Otherwise run `raftline partition \
+             recover`, and then try again"
         ));
     }
     let alone = partition_names(image, |partition| partition.replicas == [node]);

@@ -39,12 +39,12 @@ pub(super) fn recover_partition(
         || !situation.alive.contains(&survivor)
     {
         let why = match situation.alive.contains(&survivor) {
-            true => format!("has no records of {name}/{index}"),
-            false => "does not answer".into(),
+            true => "has no records of that partition",
+            false => "does not answer",
         };
         return Err(refused(format!(
-            "broker {survivor} was chosen as the source of the recovery, but {why}. Choose another source \
-             with --to NODE"
+            "{name}/{index} cannot be recovered from broker {survivor}, which {why}. Use --to NODE to name \
+             another broker whose copy to keep"
         )));
     }
     let (epoch, last) = before.recovery.map_or((0, Term::ZERO), |last| (last.epoch, last.term));

@@ -218,10 +218,9 @@ pub(super) const RAFTLINE_TABLE_REGIONS: ConfigKey = key(
     "raftline.table.regions",
     Text,
     Value(""),
-    Free("none, because only Raftline sets this config"),
-    "Read-only. Shows how a sharded Redis table divides its keys among its partitions, by listing each \
-     partition's first hash slot, as in 0,8192. A plus sign marks a partition that a split is still \
-     filling.",
+    Free("set only by Raftline"),
+    "Read-only. Lists the first hash slot of each partition of a sharded Redis table, as in 0,8192. A plus \
+     sign, as in 8192+, marks a new partition that is still receiving its keys from another partition.",
 );
 
 /// The config that controls whether compressed batches are validated. It may be set at any feature level. That is safe
@@ -355,14 +354,14 @@ pub const CONFIG_KEYS: [ConfigKey; 44] = [
         "local.retention.bytes",
         Long,
         "-2",
-        "there is no remote storage, so all data is local",
+        "there is no remote storage, so use retention.bytes and leave this config at its default",
         "Accepted only as -2, which means that retention.bytes applies: Raftline has no tiered storage.",
     ),
     only(
         "local.retention.ms",
         Long,
         "-2",
-        "there is no remote storage, so all data is local",
+        "there is no remote storage, so use retention.ms and leave this config at its default",
         "Accepted only as -2, which means that retention.ms applies: Raftline has no tiered storage.",
     ),
     MAX_COMPACTION_LAG_MS,

@@ -522,8 +522,8 @@ impl fmt::Display for ControllerError {
                 write!(
                     formatter,
                     "this request needs {asked} replicas on broker {node}, which has room for only {room} \
-                     more (its limit is {max}). Ask for fewer partitions or replicas, or raise the limit. \
-                     The broker's startup log names the resource that sets it"
+                     more (its limit is {max}). Ask for fewer partitions or replicas, or add brokers. To \
+                     raise the limit, see the line `can hold at most` in the log of broker {node}"
                 )
             }
             Self::SchemasChanged => formatter.write_str(

@@ -184,9 +184,9 @@ impl fmt::Display for ShardAlarm {
             ),
             Self::RecordIgnored { entry, reason } => write!(
                 formatter,
-                "all brokers skipped an invalid metadata change in log entry {} of term {}, because \
-                 {reason}. This is a bug in Raftline: keep the data directory, and report it with \
-                 `raftline debug bundle`",
+                "all brokers skipped an invalid metadata change. This is a bug in Raftline: keep this \
+                 broker's data directory, and report the bug with `raftline debug bundle`. Detail: in log \
+                 entry {} of term {}, {reason}",
                 entry.index, entry.term
             ),
             Self::Unexpected(what) => {
@@ -226,7 +226,10 @@ mod tests {
         for alarm in raft.map(ShardAlarm::Raft).into_iter().chain(own) {
             let text = alarm.to_string();
             assert!(!text.contains(['{', '(']) || text.contains("(the topic"), "no Rust: {text}");
-            assert!(text.contains(" is ") || text.contains("look at") || text.contains("see that"), "{text}");
+            assert!(
+                text.contains(" is ") || text.contains("Check the disk") || text.contains("see that"),
+                "{text}"
+            );
         }
         let lost = ShardAlarm::Raft(Alarm::Lost { leader: NodeId(2), vouched: entry(9), last: entry(4) });
         assert!(lost.to_string().contains("the disk lost acknowledged entries"), "{lost}");

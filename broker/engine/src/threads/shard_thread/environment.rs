@@ -344,7 +344,8 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
 
     fn group_deleted(&mut self, group: GroupId) {
         // The topic's name is gone by now. It was logged when the topic was deleted.
-        tracing::debug!(%group, "replica deleted with its topic");
+        tracing::debug!(%group, "deleted the replica in groups/{group} of the data directory, because its \
+            topic was deleted");
         self.links.view.remove_group(group);
         // A leader that is moved away may be deleted before it hears of its successor.
         self.leaders_changed = true;
