@@ -198,8 +198,8 @@ pub fn command_with_defaults(
     }
     ensure!(
         flags.is_empty(),
-        "context `{name}` has the unsupported key {:?}: remove it from {}",
-        flags.keys(),
+        "context `{name}` has unsupported keys. Remove `{}` from {}",
+        flags.keys().map(String::as_str).collect::<Vec<_>>().join("`, `"),
         path()?.display()
     );
     Ok(Some(grammar))

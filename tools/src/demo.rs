@@ -231,8 +231,8 @@ impl Scenario<'_> {
         self.processes.kill(node)?;
         let names: Vec<String> = led.iter().map(ToString::to_string).collect();
         let text = format!(
-            "killed broker {node} with kill -9: it was the leader of the busiest partition, {busiest} \
-             (partitions that it led: {})",
+            "killed broker {node} with kill -9: it led partition {busiest}, which is the busiest (all \
+             partitions that it led: {})",
             names.join(", ")
         );
         progress.say(self.narrator, &text);

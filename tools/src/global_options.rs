@@ -91,21 +91,19 @@ impl GlobalOptions {
             ConnectError::Unreachable { tried } if tried.to_string().contains("does not answer in TLS") => {
                 anyhow!("{tried}{}", problem())
             }
-ConnectError::Unreachable { tried } if tried.to_string().contains("cannot resolve") => anyhow!(
-                "no broker answered ({tried}). If the address is wrong, set it with --brokers or \
-                 RAFTLINE_BROKERS{}",
+            ConnectError::Unreachable { tried } if tried.to_string().contains("cannot resolve") => anyhow!(
+                "no broker answered. If the address is wrong, set it with --brokers or \
+                 RAFTLINE_BROKERS.\nTried {tried}{}",
                 problem()
             ),
             ConnectError::Unreachable { tried } => anyhow!(
-                "no broker answered ({tried}): is the cluster up? If the address is wrong, set it with --brokers \
-                 or RAFTLINE_BROKERS. To start a local broker, run `raftline broker --dev`{}",
+                "no broker answered: is the cluster up? If the address is wrong, set it with --brokers or \
+                 RAFTLINE_BROKERS. To start a local broker, run `raftline broker --dev`.\nTried {tried}{}",
                 problem()
             ),
-            ConnectError::NotAuthenticated { tried } => anyhow!(LoginFailed(format!(
-                "{tried}{}{}",
-                self.login.hint(&tried.to_string()),
-                problem()
-            ))),
+            ConnectError::NotAuthenticated { tried } => {
+                anyhow!(LoginFailed(format!("{}{}", self.login.explain(&tried.to_string()), problem())))
+            }
             other => other.into(),
         })
     }

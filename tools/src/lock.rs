@@ -80,8 +80,8 @@ pub async fn run(common: &GlobalOptions, args: LockArgs) -> anyhow::Result<ExitC
     };
     if let Err(error) = lock.release().await {
         note(&format!(
-            "warning: the lock `{name}` was not released from table `{}`. No action is needed, because it \
-             expires within {} s.\nCause: {error}",
+            "warning: the request to release the lock `{name}` in table `{}` failed. No action is needed, \
+             because the lock expires within {} s.\nCause: {error}",
             args.table, args.ttl
         ));
     }
@@ -92,9 +92,10 @@ pub async fn run(common: &GlobalOptions, args: LockArgs) -> anyhow::Result<ExitC
 async fn ensure_table(client: &Client, table: &str) -> anyhow::Result<()> {
     match client.table(table).revision().await {
         Err(TableError::NotFound { .. }) => match client.admin().create_table(&NewTable::new(table)).await {
-            Err(error) if error.code() != Some(ErrorCode::TopicExists) => Err(error).with_context(|| {
-                format!("cannot create the topic `{table}`, which stores the table of locks")
-            }),
+            Err(error) if error.code() != Some(ErrorCode::TopicExists) => Err(anyhow::anyhow!(
+                "the command was not run, because the setup of topic `{table}` failed. Locks are stored in \
+                 that topic. It is safe to try again.\nCause: {error}"
+            )),
             _ => Ok(()),
         },
         result => Ok(result.map(drop)?),
@@ -126,9 +127,9 @@ async fn supervise(args: &LockArgs, lock: &Lock, signals: &mut ForwardedSignals)
                 // Signal first, because writing to stderr can block.
                 tree.stop(grace).await;
                 note(&format!(
-                    "error: the command was stopped, because the lock `{}` was lost. Unless someone \
-                     deleted the lock, it could not be renewed within --ttl. Check `raftline cluster \
-                     health`, and increase --ttl if this repeats",
+                    "error: the command was stopped, because the lock `{}` was lost. Either the lock could \
+                     not be renewed within --ttl, or someone deleted it. If this repeats, check `raftline \
+                     cluster health` and increase --ttl",
                     printable(&args.name)
                 ));
                 return Ok(LOCK_LOST);

@@ -69,20 +69,20 @@ impl LoginArgs {
             .then(|| format!("{}: {}", file.display(), trust::VERSION_1_CLIENT))
     }
 
-    /// Returns a line that names the option that fixes this authentication failure, or an empty string if no option is
+    /// Describes an authentication failure in terms of the CLI's options, and names the option that fixes it if one is
     /// known to help.
-    pub(crate) fn hint(&self, failure: &str) -> &'static str {
-        if failure.contains("needs a login") {
+    pub(crate) fn explain(&self, failure: &str) -> String {
+        let hint = if failure.contains("needs a login") {
             "\nLog in with --username, --token-file or --client-cert"
         } else if failure.contains("requires a valid client certificate") {
             if self.client_cert.is_none() { "\nGive a client certificate with --client-cert" } else { "" }
-        } else if failure.contains("trust file") {
-            "\nThe trust file is the file that --ca-cert names"
         } else if failure.contains("UnknownIssuer") {
             "\n--ca-cert must name a file with the broker's certificate, or with the CA that issued it"
         } else {
             ""
-        }
+        };
+        // "other error" is rustls's prefix for a custom certificate error.
+        failure.replace("other error: ", "").replace("the trust file", "the --ca-cert file") + hint
     }
 
     fn credentials(&self) -> anyhow::Result<Option<Credentials>> {

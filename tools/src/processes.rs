@@ -48,10 +48,7 @@ impl Processes {
     /// # Errors
     /// The directory cannot be created, or a process cannot be started.
     pub fn start(count: u32) -> anyhow::Result<Self> {
-        let addresses = free_addresses(count as usize).context(
-            "cannot open sockets for the brokers. Check the limit on open files (ulimit -n). The system \
-             reported",
-        )?;
+        let addresses = free_addresses(count as usize).context("cannot reserve ports for the brokers")?;
         let (http, mut flags) = (free_http(), vec![Vec::new(); addresses.len()]);
         flags[0].extend(http.as_ref().map(|_| format!("--http={HTTP}")));
         let mut processes = Self::start_at("demo", None, addresses.into_iter().zip(flags).collect())?;

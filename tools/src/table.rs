@@ -65,9 +65,9 @@ pub enum TableCommand {
     Watch(reads::WatchArgs),
     /// Split a region (a range of hash slots) of a sharded Redis table in two, without downtime.
     #[command(after_help = "Examples:\n  \
-        raftline table split redis\n  \
-        raftline table split redis --region 2\n  \
-        raftline table split redis --at 4096 --no-wait")]
+        raftline table split redis                      # halve the largest region\n  \
+        raftline table split redis --region 2           # halve region 2\n  \
+        raftline table split redis --at 4096 --no-wait  # start a new region at hash slot 4096")]
     Split(regions::SplitArgs),
 }
 
@@ -146,7 +146,14 @@ fn either(
     let (first, second) = (Box::pin(first), Box::pin(second));
     async move {
         match first.await {
-            Err(error) if matches!(error.downcast_ref(), Some(TableError::NotATable { .. })) => second.await,
+            Err(error) if matches!(error.downcast_ref(), Some(TableError::NotATable { .. })) => {
+                second.await.map_err(|error| match error.downcast_ref() {
+                    Some(TableError::NotATable { table }) => anyhow::anyhow!(
+                        "`{table}` is an ordinary topic, not a table: see `raftline table list`"
+                    ),
+                    _ => error,
+                })
+            }
             result => result,
         }
     }

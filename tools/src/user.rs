@@ -154,12 +154,17 @@ async fn import(common: &GlobalOptions, admin: &Admin, directory: &Path) -> anyh
     }
     ensure!(
         !passwords.is_empty(),
-        "{} has no files: add one per user, with its password",
+        "{} has no files. Add one file per user: the file's name is the user name, and its content is the password",
         directory.display()
     );
     for (name, password) in &passwords {
         let stored = admin.set_password(name, password, ITERATIONS).await;
-        stored.with_context(|| format!("failed to set the password of {}", name.escape_debug()))?;
+        stored.map_err(|error| {
+            anyhow::anyhow!(
+                "the import stopped at user {}. It is safe to run the command again.\nCause: {error}",
+                name.escape_debug()
+            )
+        })?;
     }
     let names: Vec<String> = passwords.into_keys().collect();
     common.print(&format!("Imported users: {}\n", names.join(", ")), &json!({ "names": names }))

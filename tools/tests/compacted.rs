@@ -88,8 +88,11 @@ fn compacted_log_is_dumped_verified_and_compared() {
 
     let path = compacted.to_str().expect("text");
     let dump = raftline(&["log", "dump", path, "--records"]);
-    assert!(dump.contains("entry 1 of term 1: dropped by compaction\n"), "{dump}");
-    assert!(dump.contains("entry 2 of term 1: offsets 0 to 1 dropped by compaction\n"), "{dump}");
+    assert!(
+        dump.contains("entry 1 of term 1: placeholder for a removed entry that held no records\n"),
+        "{dump}"
+    );
+    assert!(dump.contains("entry 2 of term 1: offsets 0 to 1 dropped by topic compaction\n"), "{dump}");
     assert!(
         dump.contains("entry 3 of term 1: offsets 2 to 3 with 1 records left after compaction"),
         "{dump}"
@@ -97,5 +100,5 @@ fn compacted_log_is_dumped_verified_and_compared() {
     let json = raftline(&["log", "dump", path, "-o", "json"]);
     assert!(json.lines().next().is_some_and(|line| line.contains(r#""kind":"gap""#)), "{json}");
     let segments = raftline(&["log", "dump", path, "--segments"]);
-    assert!(segments.contains("compacted by key through Raft index 9"), "{segments}");
+    assert!(segments.contains("compacted up to Raft index 9"), "{segments}");
 }

@@ -134,7 +134,10 @@ async fn read(
         let record = tokio::select! {
             record = consumer.next() => record?,
             changed = expected.changed(), if all.is_none() => {
-                changed.context("internal error: the benchmark's producers stopped without a result")?;
+                changed.ok().context(
+                    "internal error: the benchmark's producers stopped without a result. Run the benchmark \
+                     again, and report a bug if this repeats",
+                )?;
                 continue;
             }
         };

@@ -53,7 +53,7 @@ impl BrokerChecks {
         let status = match answer {
             Ok(status) => status,
             Err(reason) => {
-                let silent = vec![format!("the broker does not answer ({reason})")];
+                let silent = vec![format!("the broker does not answer: {reason}")];
                 let unknown =
                     vec!["the broker does not answer, so the effect of stopping it is unknown. See `raftline cluster \
                      health`".into()];
@@ -72,8 +72,8 @@ impl BrokerChecks {
             },
             None => {
                 let older = format!(
-                    "unknown, so assumed unsafe. The broker's version ({}) lacks this check. Stop the broker \
-                     only if `raftline cluster health` without --broker prints `healthy`",
+                    "the broker's version ({}) is too old to check this. Stop the broker only if `raftline \
+                     cluster health` without --broker prints `healthy`",
                     status.version
                 );
                 Self { not_safe_to_stop: vec![older], problems, ..Self::default() }
@@ -88,8 +88,14 @@ impl BrokerChecks {
     fn text(&self, node: NodeId) -> String {
         let mut text =
             format!("broker {node} is {}\n", if self.is_healthy() { "healthy" } else { "not healthy" });
+        // The reasons for not being live are also reasons for not being ready. Print them only once.
+        let mut not_ready = self.not_ready.clone();
+        not_ready.retain(|reason| !self.not_live.contains(reason));
+        if not_ready.len() < self.not_ready.len() {
+            not_ready.insert(0, "the broker is not live".to_owned());
+        }
         let judgements =
-            [("live", &self.not_live), ("ready", &self.not_ready), ("safe to stop", &self.not_safe_to_stop)];
+            [("live", &self.not_live), ("ready", &not_ready), ("safe to stop", &self.not_safe_to_stop)];
         for (what, against) in judgements {
             match against.as_slice() {
                 [] => text.push_str(&format!("  {what}\n")),

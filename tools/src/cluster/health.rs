@@ -32,6 +32,10 @@ pub(super) struct HealthReport {
 /// then marks the replica as out of sync.
 const LAG_ENTRIES: u64 = 1000;
 
+/// The advice for a broker on which a thread hangs.
+pub(crate) const STALL_ADVICE: &str = "Check that broker's disk, for example with `dmesg` and `iostat -x`. If \
+    the disk works, restart the broker";
+
 /// The maximum number of problems listed. The rest are only counted.
 const PROBLEMS_LISTED: usize = 50;
 
@@ -57,7 +61,10 @@ impl Health {
         for (node, status) in &sight.nodes {
             match status {
                 Err(error @ AdminError::NodeSilent { .. }) => problems.push(error.to_string()),
-                Err(error) => problems.push(format!("broker {node} could not be queried: {error}")),
+                Err(error) => problems.push(format!(
+                    "broker {node} was not checked, because its address could not be looked up in the \
+                     cluster. Run the command again. Cause: {error}"
+                )),
                 Ok(status) => {
                     problems.extend(of_peers(sight, status));
                     let own = Self::of_broker(status);
@@ -188,19 +195,13 @@ fn of_node(status: &NodeStatus) -> Vec<String> {
     let condition = status.condition.clone().unwrap_or_default();
     if !condition.stuck_shards.is_empty() {
         let what = match condition.stuck_shards.as_slice() {
-            [shard] => format!(
-                "shard {shard} is stalled. A shard is a broker thread, and its partitions make no progress"
+            [shard] => format!("a partition thread hangs (shard {shard} is stalled), so its partitions"),
+            shards => format!(
+                "partition threads hang (shards {} are stalled), so their partitions",
+                output::nodes(shards)
             ),
-            shards => {
-                format!(
-                    "shards {} are stalled. Shards are broker threads, and their partitions make no progress",
-                    output::nodes(shards)
-                )
-            }
         };
-        problems.push(format!(
-            "broker {node}: {what}. If the broker's disk hangs, fix the disk; otherwise restart the broker"
-        ));
+        problems.push(format!("broker {node}: {what} make no progress on this broker. {STALL_ADVICE}"));
     }
     if condition.clock_off {
         problems.push(format!(
@@ -237,16 +238,19 @@ fn of_node(status: &NodeStatus) -> Vec<String> {
                 (group, "") => format!("Raft group {group}"),
                 (_, topic) => format!("{topic}/{}", alarm.partition),
             };
-            format!(". Detail for the report, from the latest alarm in {place}: {}", alarm.text)
+            format!(". The latest alarm, in {place}, says: {}", alarm.text)
         });
         let raised = match status.alarm_count {
             1 => "an alarm (a failed internal consistency check)".to_owned(),
             count => format!("{count} alarms (failed internal consistency checks)"),
         };
-        problems.push(format!(
-            "broker {node} has raised {raised} since it started. This indicates a bug or corrupt data. \
-             Please report it with `raftline debug bundle`{last}"
-        ));
+        // Some alarms give this advice themselves.
+        let advice = if last.contains("debug bundle") {
+            ""
+        } else {
+            ". This indicates a bug or corrupt data. Please report it with `raftline debug bundle`"
+        };
+        problems.push(format!("broker {node} has raised {raised} since it started{advice}{last}"));
     }
     problems
 }
@@ -270,7 +274,7 @@ fn of_peers(sight: &ClusterSnapshot, status: &NodeStatus) -> Vec<String> {
     unheard
         .map(|peer| {
             let why =
-                if peer.last_error.is_empty() { String::new() } else { format!(" ({})", peer.last_error) };
+                if peer.last_error.is_empty() { String::new() } else { format!(": {}", peer.last_error) };
             format!("broker {node} cannot reach broker {} at {}{why}", peer.node, peer.address)
         })
         .collect()
@@ -281,9 +285,11 @@ fn of_peers(sight: &ClusterSnapshot, status: &NodeStatus) -> Vec<String> {
 fn closed(status: &NodeStatus) -> Vec<String> {
     let node = status.node;
     let told = |replica: &ReplicaStatus| match (replica.failure.as_str(), replica.role.as_str()) {
-        ("", "opening" | "voteless") => {
-            Some(format!("broker {node} has not loaded its replica of {} yet", group_name(replica)))
-        }
+        ("", "opening" | "voteless") => Some(format!(
+            "broker {node} has not loaded its replica of {} yet. Wait, and check the broker's log if this \
+             persists",
+            group_name(replica)
+        )),
         ("", _) => None,
         (failure, _) => {
             // The broker's own messages include a next step, but the operating system's do not.
@@ -337,16 +343,22 @@ fn leaderless(sight: &ClusterSnapshot) -> Vec<String> {
             String::new()
         } else {
             format!(
-                ". The replica on {} is a witness, which stores no records, so the last in-sync replica with \
-                 records must be up too",
+                ". The witness on {} only votes, so the broker with the newest records must be part of that majority",
                 output::brokers(&witnesses)
             )
+        };
+        let is_down = |node: &u32| matches!(sight.nodes.get(node), Some(Err(_)));
+        let down: Vec<u32> = replicas.iter().copied().filter(is_down).collect();
+        let start = match down.len() {
+            0 => String::new(),
+            1 => format!(". Start {}, which is down", output::brokers(&down)),
+            _ => format!(". Start {}, which are down", output::brokers(&down)),
         };
         let has = if places.len() == 1 { "has" } else { "have" };
         let (places, replicas) = (abbreviate(&places), output::nodes(&replicas));
         format!(
             "{places} {has} no leader: a majority of brokers {replicas} has to be up, with their replicas \
-             online{witness}. If too many replicas are permanently lost, see `raftline partition \
+             online{witness}{start}. If too many replicas are permanently lost, see `raftline partition \
              recover`"
         )
     };
@@ -388,8 +400,9 @@ fn last_copies(sight: &ClusterSnapshot) -> Option<String> {
         partitions(sight).filter(|(_, it)| is_at_risk(it)).map(|(place, _)| place).collect();
     (!places.is_empty()).then(|| {
         format!(
-            "only one broker stores the new records of {}, so one more failure loses data. A witness is in \
-             sync too, but it only votes. Bring the other replicas back in sync",
+            "only one broker stores the new records of {}, so one more failure loses data. The other in-sync \
+             replica is a witness, which stores no records. Start or repair the brokers whose replicas are \
+             listed above",
             abbreviate(&places)
         )
     })
@@ -501,9 +514,9 @@ fn uneven_leaders(sight: &ClusterSnapshot) -> Option<String> {
             does not, check the broker option --preferred-leader-after-ms"
             .to_owned(),
         pinned => format!(
-            "The cluster rebalances leaders automatically, except in {pinned} partition(s) whose preferred \
-             leader an operator has chosen. To include one, run `raftline partition move TOPIC/PARTITION \
-             --unpinned --replicas NODE,...` with its current replicas"
+            "Automatic rebalancing skips {pinned} partition(s) whose replicas were assigned by hand. To allow \
+             rebalancing of such a partition, run `raftline partition move TOPIC/PARTITION --unpinned \
+             --replicas NODE,...`. List its current brokers, so that no data moves"
         ),
     };
     if led.len() > 1 && total >= led.len() && *most == total {

@@ -106,6 +106,8 @@ struct Loss<'s> {
     has_copy: bool,
     /// The broker on which the partition is recreated without any records, if no usable replica survives.
     recreate_on: Option<u32>,
+    /// Whether `--empty` was given.
+    may_be_empty: bool,
 }
 
 impl<'s> Loss<'s> {
@@ -131,9 +133,10 @@ impl<'s> Loss<'s> {
                         recreate_on: pick_empty_broker(sight, partition, to)
                             .filter(|_| may_be_empty && !has_copy),
                         has_copy,
+                        may_be_empty,
                         topic: &topic.name,
                         partition,
-                        survivor: survivors.choose(to, "it"),
+                        survivor: survivors.choose(to, "the partition"),
                         closed,
                     });
                 }
@@ -155,8 +158,8 @@ impl<'s> Loss<'s> {
         match &self.survivor {
             Ok((node, ReplicaStatus { start_offset, end_offset, .. })) => format!(
                 "{place}: the copy on broker {node} will be kept (offsets {start_offset} up to {end_offset}). \
-                 Acknowledged records from offset {} on may be lost, because that is the copy's high \
-                 watermark{closed}\n",
+                 From offset {} on, this copy may lack acknowledged records. Any that it lacks will be \
+                 lost{closed}\n",
                 self.unsure_from().unwrap_or_default()
             ),
             Err(why) => match self.recreate_on {
@@ -166,6 +169,9 @@ impl<'s> Loss<'s> {
                     output::brokers(&self.partition.replicas)
                 ),
                 None if self.has_copy => format!("{place}: {why}{closed}\n"),
+                None if self.may_be_empty => {
+                    format!("{place} has no usable copy, and no broker is available to recreate it{closed}\n")
+                }
                 None => format!("{place} cannot be recovered with its records, because {why}{closed}\n"),
             },
         }
@@ -244,9 +250,12 @@ pub async fn partitions(
         (true, false) => {
             "As a last resort, add --empty to recreate a partition that has no copy, and lose ALL its records"
         }
+        (true, true) if args.to.is_some() => {
+            "With --empty, --to must name a reachable broker that has no replica of the partition yet"
+        }
         (true, true) => {
-            "No reachable broker can recreate the partition with --empty: that needs a broker that holds no \
-             replica of it. Add a broker or change --to, or delete the topic"
+            "--empty creates a new replica, so it needs a reachable broker that has no replica of the \
+             partition yet. Add a broker, or delete the topic"
         }
     };
     ensure!(!orders.is_empty(), "{}", format!("{plan}{without_copy}").trim_end());
@@ -353,15 +362,16 @@ pub async fn metadata(common: &GlobalOptions, args: RecoverArgs) -> anyhow::Resu
     let unsure = match replica.last_index.saturating_sub(replica.commit_index) {
         0 => String::new(),
         count => format!(
-            "Broker {node} also has {count} metadata changes that may never have been committed. The recovery \
-             applies them, so more partitions and brokers may be affected than are listed here.\n"
+            "The recovery also applies {count} possibly uncommitted metadata change(s) from broker {node}'s \
+             log. This plan does not reflect them, so its lists of partitions and brokers may be \
+             incomplete.\n"
         ),
     };
     let plan = format!(
-        "The metadata will be recovered from broker {node}. Topics, configs and schemas that this broker \
-         has not received are lost.\nUser and ACL changes may be lost too: a revoked password or \
-         permission may become valid again.\nThe cluster will never again use the data on {}.\nPartitions \
-         without a leader, to recover afterwards: {}\n{}{unsure}",
+        "The metadata will be recovered from broker {node}. Changes to topics, configs and schemas that \
+         broker {node} has not received will be lost.\nUser and ACL changes may be lost too: a revoked \
+         password or permission may become valid again.\nThe cluster will never again use the data on \
+         {}.\nAfterwards, {} partition(s) will need `raftline partition recover --all`.\n{}{unsure}",
         output::brokers(&nodes),
         losses.len(),
         losses.iter().map(Loss::line).collect::<String>()

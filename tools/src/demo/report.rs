@@ -152,27 +152,27 @@ impl Report {
              {:.0} ms elsewhere\n",
             self.pause_ms, self.pause_others_ms
         );
-        let same = if self.replicas_identical {
-            "all replicas hold the same bytes"
+        text += &if self.replicas_identical {
+            format!(
+                "  every partition has {} replicas, and all replicas hold the same bytes\n",
+                self.replication
+            )
         } else {
-            "the replicas DO NOT hold the same bytes"
+            "  FAILED: the replicas DO NOT hold the same bytes\n".to_owned()
         };
-        text += &format!("  every partition has {} replicas, and {same}\n", self.replication);
         if self.failed > 0 {
             text += &format!(
-                "  {} lines were never acknowledged and may not be stored. The demo requires every write \
-                 to succeed\n",
+                "  FAILED: the producer got an error instead of an acknowledgement for {} line(s)\n",
                 count(self.failed)
             );
         }
         for example in &findings.examples {
-            text += &format!("  - {example}\n");
+            text += &format!("  FAILED: {example}\n");
         }
         text += if self.verdict == "held" {
             "\nVerdict: everything that was acknowledged is there, once, in order, byte for byte.\n"
         } else {
-            "\nVerdict: BROKEN. The demo found the failures listed above. Please report them as a bug, \
-             with the brokers' logs.\n"
+            "\nVerdict: BROKEN. Please report the lines marked FAILED as a bug, with the brokers' logs.\n"
         };
         if let Some(folder) = &self.folder {
             text += &format!("The data and logs of all brokers are kept in {folder}\n");

@@ -138,8 +138,8 @@ pub fn compare(history: &PartitionHistory, found: &[ReadBack], lines: &[Bytes], 
                 findings.unexpected += 1;
                 findings.example(|| {
                     format!(
-                        "line {line} is unexpected: the producer reported it as not stored, but it was read \
-                         back at offset {offset}. The producer's error was: {}",
+                        "line {line} is unexpected: it was read back at offset {offset}, although the \
+                         producer had reported that it was not stored. The producer's error was: {}",
                         why.split(". ").next().unwrap_or_default()
                     )
                 });

@@ -33,9 +33,10 @@ impl RedriveProgress {
             return Ok(());
         }
         match admin.create_topic(&topic).await {
-            Err(error) if error.code() != Some(ErrorCode::TopicExists) => Err(error).with_context(|| {
-                format!("cannot create topic {TOPIC}, which stores the progress of `dlq redrive`")
-            }),
+            Err(error) if error.code() != Some(ErrorCode::TopicExists) => Err(anyhow::anyhow!(
+                "no records were redriven, because the setup of topic {TOPIC} failed. That topic stores the \
+                 progress of `dlq redrive`. It is safe to run the command again.\nCause: {error}"
+            )),
             Ok(_) | Err(_) => Ok(()),
         }
     }

@@ -269,8 +269,8 @@ impl Totals {
             lines.push(format!("{verb} {} to {topic}", counted(*records, "record")));
         }
         for (number, why) in [
-            (self.duplicates, "whose original was already redriven"),
-            (self.missing, "whose original is missing"),
+            (self.duplicates, "that duplicated records already redriven"),
+            (self.missing, "that cannot be redriven: the warnings above say why"),
         ] {
             lines.extend(
                 (number > 0).then(|| format!("{skip} {} {why}", counted(number, "dead-letter record"))),

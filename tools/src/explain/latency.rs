@@ -54,19 +54,21 @@ pub(super) async fn explain(
     let after = scrape_all(admin, &cluster).await?;
     let seen = intervals(&before, &after);
     let evidence = seen.iter().map(|(node, it)| {
-        let [commit, fetched, sync, turn, trip] = [
-            (COMMIT, Some(topic)),
-            (END_TO_END, Some(topic)),
-            (SYNC, None),
-            (TURN, None),
-            (ROUND_TRIP, None),
+        let averages: Vec<String> = [
+            ("produce to commit", COMMIT, Some(topic)),
+            ("produce to first consumer fetch", END_TO_END, Some(topic)),
+            ("fsync", SYNC, None),
+            ("event loop iteration", TURN, None),
+            ("round trip to other brokers", ROUND_TRIP, None),
         ]
-        .map(|(name, label)| milliseconds(it.mean(name, label)));
-        format!(
-            "broker {node} averages: produce to commit {commit}; produce to first consumer fetch \
-             {fetched}; fsync {sync}; event loop iteration {turn}; round trip to other brokers \
-             {trip}"
-        )
+        .into_iter()
+        .filter_map(|(what, name, label)| Some(format!("{what} {}", milliseconds(it.mean(name, label)?))))
+        .collect();
+        if averages.is_empty() {
+            format!("broker {node} measured nothing")
+        } else {
+            format!("broker {node} averages: {}", averages.join("; "))
+        }
     });
     let slowest = seen
         .iter()
@@ -139,8 +141,9 @@ fn cause(
         (
             "quota",
             format!(
-                "quotas throttle that broker's clients, which may include this topic's producers. Each \
-                 second, all its clients together are held back for {throttled:.1} s. See `raftline quota list`"
+                "quotas throttle clients of that broker. Summed over all those clients, the delays are \
+                 {throttled:.1} s per second. Check with `raftline quota list` whether a quota applies to \
+                 this topic's producers"
             ),
         )
     } else if busy > BUSY_SHARE_MIN {

@@ -2,7 +2,8 @@
 
 use super::{Explanation, brokers};
 use crate::cluster::ClusterSnapshot;
-use crate::cluster::health::replica;
+use crate::cluster::health::{STALL_ADVICE, replica};
+use raftline_client::AdminError;
 use raftline_client::descriptions::{NodeStatus, PartitionInfo, ReplicaStatus};
 
 struct PartitionView<'a> {
@@ -113,8 +114,8 @@ impl PartitionView<'_> {
     fn problem(&self, node: u32) -> Option<String> {
         if !self.sight.nodes.contains_key(&node) {
             return Some(format!(
-                "broker {node}'s replica was lost with its data directory and has not been rebuilt (to \
-                 rebuild it, start that broker with an empty data directory and --join HOST:PORT)"
+                "broker {node}'s replica was lost with its data directory and has not been rebuilt. To \
+                 rebuild it, start that broker with an empty data directory and --join HOST:PORT"
             ));
         }
         let Some(status) = self.status(node) else { return Some(format!("broker {node} is down")) };
@@ -135,14 +136,12 @@ impl PartitionView<'_> {
                 .to_owned(),
             _ if !own.failure.is_empty() => {
                 return Some(format!(
-                    "broker {node}'s replica is offline after a storage error ({}); see `raftline cluster \
+                    "broker {node}'s replica is offline after a storage error: {}. See `raftline cluster \
                      health` for the next step",
                     gist(&own.failure)
                 ));
             }
-            "stuck" | "busy" => "its replica does not respond (if that broker's disk hangs, fix the disk; \
-             otherwise restart the broker)"
-                .to_owned(),
+            "stuck" | "busy" => format!("its replica does not respond. {STALL_ADVICE}"),
             _ if is_full(status) => "its disk is full".to_owned(),
             _ if is_in_sync => return None,
             _ if !unheard.is_empty() && own.last_index < committed => {
@@ -156,7 +155,9 @@ impl PartitionView<'_> {
             _ if own.last_index < committed => {
                 format!("is {} log entries behind", committed - own.last_index)
             }
-            _ if self.info.leader_node.is_some() => "is not in sync yet".to_owned(),
+            _ if self.info.leader_node.is_some() => "is not in sync yet. It has all committed entries, so \
+                check again shortly"
+                .to_owned(),
             _ if self.info.witnesses.contains(&node) => {
                 "is a witness, which never leads because it stores no records".to_owned()
             }
@@ -167,10 +168,14 @@ impl PartitionView<'_> {
 
     fn evidence(&self, node: u32) -> String {
         match (self.sight.nodes.get(&node), replica(self.sight, node, self.info.group)) {
+            (Some(Err(error @ AdminError::NodeSilent { .. })), _) => error.to_string(),
             (Some(Err(error)), _) => format!("broker {node}: {error}"),
             (None, None) => format!("broker {node}: its replica was lost with its data directory"),
             (_, None) => format!("broker {node}: its assigned replica is not created or loaded yet"),
             (_, Some(it)) if !it.failure.is_empty() => format!("broker {node}: offline: {}", it.failure),
+            (_, Some(it)) if matches!(&*it.role, "stuck" | "busy") => {
+                format!("broker {node}: {}, so its replica did not report its state", it.role)
+            }
             (_, Some(it)) if it.term == 0 => format!("broker {node}: {}", it.role),
             (_, Some(ReplicaStatus { role, term, last_index, durable_index, commit_index, .. })) => format!(
                 "broker {node}: {role} in term {term}; last log entry {last_index}, last fsynced \

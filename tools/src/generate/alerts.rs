@@ -59,8 +59,9 @@ const ALERTS: &[Alert] = &[
         minutes: 2,
         severity: CRITICAL,
         summary: "Prometheus cannot scrape any broker, so no other alert can fire.",
-        remedy: "Run `raftline cluster health`. If the cluster is up, check the targets of the Prometheus \
-            job. Each broker must be started with `--http`. If ACLs are enforced, the user that Prometheus \
+        remedy: "Either all brokers are down, or Prometheus cannot read their metrics. If `raftline cluster \
+            health` shows that they are up, check the targets of the Prometheus job. Each broker must be \
+            started with `--http`. If ACLs are enforced, the user that Prometheus \
             logs in as needs `describe` permission on the cluster.",
     },
     Alert {
@@ -78,7 +79,8 @@ const ALERTS: &[Alert] = &[
         minutes: 2,
         severity: WARNING,
         summary: "{{ $labels.instance }} cannot reach broker {{ $labels.peer }}.",
-        remedy: "If both brokers are running, check their certificates and the network between them. \
+        remedy: "Check that the unreachable broker, which the `peer` label names, is running. If it is, check \
+            the brokers' certificates and the network between them. \
             `raftline cluster health` shows the last connection error.",
     },
     Alert {
@@ -127,8 +129,8 @@ const ALERTS: &[Alert] = &[
             raftline_disk_size_bytes{JOB}",
         minutes: 10,
         severity: WARNING,
-        summary: "{{ $labels.instance }} is low on disk space: it will reject produce requests before another \
-            10% of its disk is used.",
+        summary: "{{ $labels.instance }} is low on disk space. Less than 10% of the disk remains until the \
+            broker rejects produce requests.",
         remedy: "Lower `retention.bytes` or `retention.ms` of large topics with `raftline topic \
             alter`, enlarge the disk, or add a broker.",
     },
@@ -181,8 +183,9 @@ const ALERTS: &[Alert] = &[
         severity: WARNING,
         summary: "The clock of {{ $labels.instance }} jumped or differs from the other brokers' clocks, so \
              time-based retention is paused.",
-        remedy: "Correct the broker's clock. With three or more brokers, time-based retention then resumes \
-            automatically. In a smaller cluster, also confirm the corrected time with `raftline cluster \
+        remedy: "The broker deletes no records by age while its clock seems wrong. Correct the clock. With \
+            three or more brokers, deletion then resumes automatically. In a smaller cluster, also confirm \
+            the corrected time with `raftline cluster \
             trust-clock NODE`.",
     },
     Alert {
@@ -213,10 +216,10 @@ const ALERTS: &[Alert] = &[
         severity: WARNING,
         summary: "Share group {{ $labels.group }} has {{ $value }} records waiting to be written to its \
                   dead-letter topic.",
-        remedy: "The dead-letter topic (see `raftline share configs GROUP`) must exist, have a leader, and \
-            have `errors.deadletterqueue.group.enable=true`. To create it, run `raftline share alter GROUP \
-            --create-dlq`. The brokers log why a write failed. Keep one of the group's consumers running, or \
-            the writes may not resume. If too many records wait, the group stops delivering.",
+        remedy: "The group may stall until its dead-letter records are written. Run `raftline share describe \
+            GROUP`, which reports a missing or misconfigured dead-letter topic and the fix. Otherwise check \
+            `raftline cluster health` and the brokers' logs. Keep one of the group's consumers running: after \
+            a leader change, the writes resume only when a consumer fetches.",
     },
     Alert {
         name: "LastStableOffsetStuck",
@@ -248,7 +251,8 @@ const ALERTS: &[Alert] = &[
         severity: CRITICAL,
         summary: "An internal consistency check failed on {{ $labels.instance }}. This indicates a bug or \
             corrupt data, and should be reported.",
-        remedy: "Save the broker's log output and a copy of its data directory. Check the copy with \
+        remedy: "The broker's data may be corrupt. `raftline cluster health` shows which check failed. Save \
+            the broker's log output and a copy of its data directory. Check the copy with \
             `raftline log verify DIR`, and compare it with another broker's data directory with `raftline \
             log diff DIR DIR`. Include the results in a bug report.",
     },

@@ -99,7 +99,7 @@ const ROWS: [(&str, (usize, usize), &[Panel]); 4] = [
             ),
             ("Errors", "reqps", Rate("raftline_api_errors_total", "door, api")),
             (
-                "Latency from produce to commit, p99",
+                "Latency from produce to Raft commit, p99",
                 "s",
                 P99("raftline_topic_commit_latency_seconds", "topic"),
             ),

@@ -200,8 +200,8 @@ fn result(comparison: &Comparison) -> String {
         (None, None) if comparison.floor_known => "identical up to the end of the shortest copy".into(),
         (None, None) => {
             format!(
-                "identical up to the end of the shortest copy. Entries missing at the end cannot be \
-                 detected, because for at least one copy {NO_STATE_FILE}"
+                "identical up to the end of the shortest copy. A copy may have lost its last entries \
+                 unnoticed, because {NO_STATE_FILE}"
             )
         }
     }
@@ -241,11 +241,23 @@ pub fn run(common: &GlobalOptions, dirs: &[PathBuf]) -> anyhow::Result<ExitCode>
         let mut headings = vec![">RAFT GROUP".to_owned(), ">ENTRIES COMPARED".to_owned()];
         for (copy, dir) in (1..).zip(dirs) {
             print(&format!("copy {copy}: {}\n", dir.display()))?;
-            headings.push(format!(">LAST ENTRY (COPY {copy})"));
+            headings.push(format!(">LAST INDEX (COPY {copy})"));
         }
         headings.push("RESULT".to_owned());
         let headings: Vec<&str> = headings.iter().map(String::as_str).collect();
         print(&format!("\n{}", table(&headings, &rows)))?;
+        if different {
+            output::note(
+                "`raftline partition list` shows the partition of each Raft group. Group 0 holds the cluster \
+                 metadata.",
+            );
+        }
+        if comparisons.values().any(|comparison| comparison.difference.is_some()) {
+            output::note(
+                "The comparison of a Raft group stops at the first difference. Uncommitted entries may differ \
+                 after a leader change. If committed entries differ, keep the directories and report a bug.",
+            );
+        }
     }
     Ok(if different { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }

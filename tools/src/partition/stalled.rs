@@ -35,9 +35,8 @@ impl StalledMoves {
         anyhow::ensure!(
             since.elapsed() < REPAIR_WAIT,
             "the move of {name} is stalled: the partition has no leader, and its replica on broker {node} is \
-             offline. The old replicas on {} still exist, but cannot elect a leader. If `raftline cluster \
-             health` still lists the replica on broker {node} as offline, run `raftline partition recover \
-             {name}`.\nThe replica went offline because: {failure}",
+             offline. The move has not deleted the data on {}. Fix the cause below. If the replica stays \
+             offline, run `raftline partition recover {name}`.\nCause: {failure}",
             output::brokers(&info.removing)
         );
         Ok(())

@@ -60,7 +60,10 @@ impl<'a> JsonRecord<'a> {
         record.partition = self.take("partition").map(partition).transpose()?;
         record.timestamp = self.take("timestamp").map(timestamp).transpose()?;
         if let Some(written) = self.take("headers") {
-            let expected = r#"{"NAME": "VALUE"}, [{"name": "NAME", "value": "VALUE"}] or ["NAME", "VALUE"]"#;
+            let expected = concat!(
+                r#"{"NAME": "VALUE"}, [{"name": "NAME", "value": "VALUE"}] "#,
+                r#"or ["NAME1", "VALUE1", "NAME2", "VALUE2"]"#
+            );
             let invalid = |error| anyhow!("{error:#}.\nWrite `headers` as {expected}");
             record.headers.extend(headers(written).map_err(invalid)?);
         }

@@ -114,7 +114,8 @@ impl Codec {
                 let validator = (**validator).as_ref().map_err(|error| {
                     anyhow!(
                         "schema {} is invalid or unsupported, so records cannot be validated against it. \
-                         Register a corrected schema.\nCause: {error}",
+                         Register a corrected schema.\nThe JSON Schema validator reports this fault in the \
+                         schema itself: {error}",
                         self.id
                     )
                 })?;

@@ -5,7 +5,7 @@ use crate::output::note;
 use crate::timeouts::bounded;
 use crate::topic::{config_json, configs_text, parse_config};
 use crate::{input, units};
-use anyhow::{Context as _, anyhow, ensure};
+use anyhow::{anyhow, ensure};
 use clap::Args;
 use raftline_client::descriptions::ConfigEntry;
 use raftline_client::{Admin, ErrorCode, NewTopic};
@@ -66,8 +66,12 @@ pub(super) async fn alter(common: &GlobalOptions, admin: &Admin, args: ShareAlte
         if create_dlq || wants_topic(&topic).await? {
             let creating =
                 admin.create_topic(&NewTopic::new(&topic).config(ACCEPTS_DEAD_LETTERS, "true")).await;
-            creating
-                .with_context(|| format!("the group's configs are set, but topic {topic} was not created"))?;
+            creating.map_err(|error| {
+                anyhow!(
+                    "the group's configs are set, but the request to create its dead-letter topic failed. To \
+                     finish, run `raftline share alter {group} --create-dlq`.\nCause: {error}"
+                )
+            })?;
             text += &format!("Created dead-letter topic {topic}\n");
             created = Some(topic);
         } else {

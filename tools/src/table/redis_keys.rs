@@ -161,7 +161,8 @@ fn without_errors(table: &RedisTable, replies: Vec<RedisReply>) -> anyhow::Resul
 async fn open_unfenced(common: &GlobalOptions, name: &str, fence: &FenceArgs) -> anyhow::Result<RedisTable> {
     ensure!(
         fence.fence.is_none(),
-        "nothing was changed: --fence needs an etcd table, and `{name}` is not one"
+        "nothing was changed: --fence needs an etcd table, which is the kind that `raftline table create` \
+         makes by default, and `{name}` is not one. Use such a table, or leave out --fence"
     );
     Ok(common.client().await?.redis_table(name))
 }

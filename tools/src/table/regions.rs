@@ -42,7 +42,12 @@ pub(super) async fn split(common: &GlobalOptions, args: SplitArgs) -> anyhow::Re
     loop {
         let regions = match table.status().await {
             Err(TableError::NotFound { .. }) => anyhow::bail!("table `{name}` was deleted during the split"),
-            status => status.context("the split continues, but its progress cannot be read")?.regions,
+            Err(error) => anyhow::bail!(
+                "the split continues, but its progress cannot be read. Follow it with `raftline table \
+                 describe {name}`. Do not repeat this command, which could start another split.\nCause: \
+                 {error}"
+            ),
+            Ok(status) => status.regions,
         };
         if let Some(RegionStatus { partition, slots, .. }) = regions.iter().find(|it| it.slots.start == slot)
         {
@@ -98,7 +103,7 @@ pub(super) async fn describe(common: &GlobalOptions, name: &str) -> anyhow::Resu
                 format!("{}-{}{splitting}", slots.start, slots.end - 1),
                 size.map_or_else(unknown, |size| output::count(size.keys)),
                 size.map_or_else(unknown, |it| {
-                    format!("{} of {}", output::bytes(it.bytes), output::bytes(it.quota_bytes))
+                    format!("{} of {} quota", output::bytes(it.bytes), output::bytes(it.quota_bytes))
                 }),
                 output::node(leader),
                 output::nodes(&replicas),
@@ -124,7 +129,7 @@ pub(super) async fn describe(common: &GlobalOptions, name: &str) -> anyhow::Resu
     let text = format!(
         "table     {name}\nkind      {kind}\nkeys      {}\n\n{}",
         keys.map_or_else(|| "unknown".to_owned(), output::count),
-        output::table(&[">REGION", "SLOTS", ">KEYS", "SIZE", ">LEADER", "REPLICAS", "IN SYNC"], &rows)
+        output::table(&[">REGION", "HASH SLOTS", ">KEYS", "SIZE", ">LEADER", "REPLICAS", "IN SYNC"], &rows)
     );
     common.print(&text, &json!({ "table": name, "kind": kind, "keys": keys, "regions": regions }))
 }

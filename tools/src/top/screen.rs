@@ -91,8 +91,9 @@ fn draw_detail(frame: &mut Frame<'_>, area: Rect, snapshot: &TopSnapshot, view: 
     let inner = block.inner(area);
     frame.render_widget(block, area);
     let Some(row) = table.rows.iter().find(|row| row.name == *name) else {
+        let noun = table.heading.to_lowercase();
         return frame.render_widget(
-            "This row has no metrics now. If it was not deleted, run `raftline cluster health`.",
+            format!("This {noun} has no metrics now. If it still exists, run `raftline cluster health`."),
             inner,
         );
     };

@@ -20,7 +20,7 @@ pub(super) struct TopSnapshot {
 pub(super) struct TopTable {
     pub(super) title: &'static str,
     /// The heading of the table's first column, which names each row.
-    heading: &'static str,
+    pub(super) heading: &'static str,
     columns: &'static [TopColumn],
     pub(super) rows: Vec<TopRow>,
 }

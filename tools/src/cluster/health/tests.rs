@@ -130,8 +130,12 @@ fn every_kind_of_problem_is_reported() {
     check(
         |_, status| (status.alarm_count, status.alarms) = (4, vec![alarm]),
         "4 alarms (failed internal consistency checks) since it started. This indicates a bug or corrupt \
-         data. Please report it with `raftline debug bundle`. Detail for the report, from the latest alarm \
-         in t/1: Odd",
+         data. Please report it with `raftline debug bundle`. The latest alarm, in t/1, says: Odd",
+    );
+    let alarm = AlarmStatus::default().text("Odd. Report it with `raftline debug bundle`".into());
+    check(
+        |_, status| (status.alarm_count, status.alarms) = (1, vec![alarm]),
+        "since it started. The latest alarm, in the metadata log, says: Odd",
     );
     let peer = PeerStatus::default().node(2).address("b:9".into());
     check(|_, status| status.peers = vec![peer.clone()], "cannot reach broker 2 at b:9");
