@@ -29,6 +29,7 @@ pub use execution::{TRANSACTION_END, fixed_reply, transaction_start};
 pub use raftline_proto::redis::region_reply::Outcome;
 pub use raftline_proto::redis::region_request::Operation;
 pub use record::RegionRecord;
+pub use transfer::COPY_MISMATCH;
 
 use crate::machine::{Abort, EncodedRecord, Expiry, Freshness, Integrity, Machine, Output, State};
 use crate::tables::limits::is_nearly_full;

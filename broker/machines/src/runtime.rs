@@ -28,6 +28,7 @@ mod reads;
 mod snapshots;
 mod writer;
 
+pub use following::OVERTAKEN_BY_COMPACTION;
 pub use log::{LoadedPart, LogReply, LogRequest, LogState, Ticket};
 
 use crate::limits::{CLOCK_JUMP_MS, CLOCK_JUMP_PAUSE};

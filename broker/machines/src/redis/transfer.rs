@@ -130,7 +130,7 @@ impl Region {
         summary.slots = Some(slots).filter(|_| is_verified == Some(true));
         if summary.cursor.is_none() && summary.slots.is_none() {
             let cause = match is_verified {
-                Some(_) => "the copied keys did not match the original",
+                Some(_) => COPY_MISMATCH,
                 None => "copying could not keep up with new writes",
             };
             self.db.notice = Some(alloc::format!(
@@ -156,3 +156,6 @@ fn message(id: CollectionId, name: &[u8], current: Option<&Cell>) -> page::Cell 
     let payload = current.map(|cell| Bytes::copy_from_slice(cell.payload()));
     page::Cell { collection: id.0, name: Bytes::copy_from_slice(name), payload }
 }
+
+/// The cause in the notice about a split whose copy failed verification. The simulator treats it as a bug.
+pub const COPY_MISMATCH: &str = "the copied keys did not match the original";

@@ -227,9 +227,7 @@ impl<M: Machine> Runtime<M> {
             Some(_) => SETTLE_PAUSE,
             None => (took * 2).clamp(RETRY_PAUSE_MAX, RETRY_PAUSE_MAX * 5),
         };
-        actions.push(Action::Report(RuntimeEvent::Reloads(
-            "its log was compacted while it was loading. No data is lost, and no action is needed",
-        )));
+        actions.push(Action::Report(RuntimeEvent::Reloads(OVERTAKEN_BY_COMPACTION)));
         self.clear(now, actions);
         self.feed.step = FeedStep::Paused(now.monotonic + pause);
     }
@@ -248,3 +246,7 @@ impl<M: Machine> Runtime<M> {
         self.feed.step = FeedStep::Paused(now.monotonic + self.feed.pause);
     }
 }
+
+/// The reason in [`RuntimeEvent::Reloads`] when compaction has overtaken a replica that was loading its log.
+pub const OVERTAKEN_BY_COMPACTION: &str =
+    "log compaction removed records before they were loaded. No data is lost, and no action is needed";

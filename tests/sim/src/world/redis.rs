@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use raftline_machines::machine::RuntimeConfig;
 use raftline_machines::redis::split::SCAN_ENDED;
-use raftline_machines::redis::{Operation, Outcome, Region, RegionAnswer, freshness};
+use raftline_machines::redis::{COPY_MISMATCH, Operation, Outcome, Region, RegionAnswer, freshness};
 use raftline_machines::runtime::RuntimeEvent;
 use raftline_machines::tables::MemoryBudget;
 use raftline_proto::ids::{GroupId, PartitionIndex, TopicId};
@@ -60,7 +60,7 @@ impl Simulated for Region {
 
     fn mark(world: &mut World, event: &RuntimeEvent) {
         // The digest would hide a wrong copy from the checker, by starting the copy again.
-        if matches!(event, RuntimeEvent::Notice(text) if text.contains("differs")) {
+        if matches!(event, RuntimeEvent::Notice(text) if text.contains(COPY_MISMATCH)) {
             world.judge.fact(&Fact::NotLive { what: "a split's copy differs from its source" });
         }
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use raftline_machines::machine::{EncodedRecord, RuntimeConfig};
-use raftline_machines::runtime::RuntimeEvent;
+use raftline_machines::runtime::{OVERTAKEN_BY_COMPACTION, RuntimeEvent};
 use raftline_machines::tables::{
     MemoryBudget, Operation, Outcome, Table, TableAnswer, TableError, freshness,
 };
@@ -56,7 +56,7 @@ impl Simulated for Table {
     }
 
     fn mark(world: &mut World, event: &RuntimeEvent) {
-        if matches!(event, RuntimeEvent::Reloads(why) if why.contains("compaction")) {
+        if matches!(event, RuntimeEvent::Reloads(OVERTAKEN_BY_COMPACTION)) {
             world.mark(Mark::TableReloaded);
         }
     }
