@@ -281,11 +281,11 @@ fn nesting_is_limited_in_every_syntax() {
     let read = |rest: &str| parse(Language::Protobuf, &format!("{head} {rest}"), &[]).map(drop);
     for (rest, told) in [
         (nested("a{/*}*/", 100_000), "nested more than"),
-        (format!("option (o){} = {{}};", ".a".repeat(200_000)), "more than 64 parts"),
+        (format!("option (o){} = {{}};", ".a".repeat(200_000)), "more than 64 dot-separated parts"),
         (nested("a{#}\n", 100_000), "nested more than"),
         (
             format!("message B {{ int32 b = 1 [(f){} = {{}}]; }}", " . a".repeat(100_000)),
-            "more than 64 parts",
+            "more than 64 dot-separated parts",
         ),
         ("message M {#}\n".repeat(70_000), ""),
     ] {

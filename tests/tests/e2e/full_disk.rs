@@ -242,7 +242,7 @@ async fn a_group_keeps_consuming_on_a_full_disk() {
     assert_eq!(members_now(&client).await, before, "the members and assignments are unchanged");
     for node in cluster.nodes() {
         assert!(
-            !cluster.log(node).contains("group coordinator is restarting"),
+            !cluster.log(node).contains("group coordinator is loading its state again"),
             "node {node}: {}",
             cluster.log(node)
         );

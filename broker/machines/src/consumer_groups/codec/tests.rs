@@ -351,7 +351,7 @@ fn unknown_tags_are_skipped_and_unknown_versions_rejected() {
     assert_eq!(GroupRecord::decode(&key, Some(&[0, 1])), Err(RecordError::Version { found: 1 }));
     let kind = RecordError::Kind { found: 16 };
     assert_eq!(GroupRecord::decode(&[0, 16, 0, 1, b'g'], None), Err(kind));
-    assert!(format!("{kind}").contains("kind 16: run a newer Raftline"));
+    assert!(format!("{kind}").contains("(unknown kind 16): run a newer Raftline"));
 }
 
 /// Kafka's own coordinator writes records that have a topic id but no topic name.
