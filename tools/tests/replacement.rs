@@ -153,7 +153,7 @@ fn last_of_three_brokers_is_recovered_and_the_others_rejoin_empty() {
     until_all_hold(&three, 2);
     three.kill(2);
     three.kill(3);
-    until_said("t/0: the copy on broker 1 is kept (offsets 0 up to 2", || {
+    until_said("t/0: the copy on broker 1 will be kept (offsets 0 up to 2", || {
         three.text(&["cluster", "recover", "--dry-run"])
     });
     assert!(three.typing(&["cluster", "recover"], "yes").contains("the answer was not `accept data loss`"));
@@ -325,7 +325,7 @@ fn voteless_replica_that_waits_for_a_lost_broker_can_be_recovered() {
     [4, 1].into_iter().for_each(|node| three.kill(node));
     flip(&three, 1, "shard-0/state", |_| Some(20));
     three.start_one(1, &[]);
-    until_said("the copy on broker 1 is kept (offsets 0 up to 2", || {
+    until_said("the copy on broker 1 will be kept (offsets 0 up to 2", || {
         three.text(&["partition", "recover", "t/0", "--dry-run"])
     });
     until_said("recovered: 1 of 1", || three.typing(&["partition", "recover", "t/0"], "accept data loss"));

@@ -281,7 +281,7 @@ fn recovery_plan_counts_the_logs_of_a_shard_without_votes() {
     last.wait().expect("ended");
     std::fs::remove_file(cluster.data_dir(3).join("shard-1/state")).expect("removed");
     cluster.start_one(3, &shards);
-    until_said("t/0: the copy on broker 3 is kept (offsets 0 up to", || {
+    until_said("t/0: the copy on broker 3 will be kept (offsets 0 up to", || {
         cluster.text(&["cluster", "recover", "--dry-run"])
     });
 }
@@ -323,7 +323,7 @@ fn stale_copy_is_not_elected_by_a_replica_that_lost_its_log() {
     until_said("Each replica votes in elections again", || cluster.log(1));
     let written = cluster.typing(&["--timeout", "3", "produce", "t"], "3");
     assert!(written.contains("no acknowledgement"), "{written}");
-    until_said("the copy on broker 2 is kept (offsets 0 up to", || {
+    until_said("the copy on broker 2 will be kept (offsets 0 up to", || {
         cluster.text(&["partition", "recover", "t/0", "--dry-run"])
     });
 }

@@ -69,11 +69,13 @@ async fn exchange(
         .ok()
         .filter(|it| broker.security.config.mechanisms.contains(it));
     let mut exchange = SaslExchange::Begun(offered.ok_or_else(|| {
-        let accepted: Vec<_> = broker.security.config.mechanisms.iter().map(|it| it.name()).collect();
+        let scram = broker.security.config.mechanisms.iter().filter(|it| matches!(it, Mechanism::Scram(_)));
+        let accepted: Vec<_> = scram.map(|it| it.name()).collect();
         Status::unauthenticated(format!(
-            "this broker does not accept the SASL mechanism `{}`. Use one that it accepts: {}",
+            "this broker does not accept `{}` for a SCRAM login. The SCRAM mechanisms in its --sasl-mechanisms \
+             are: {}",
             crate::errors::display_name(&first.mechanism),
-            accepted.join(", ")
+            if accepted.is_empty() { "none".to_owned() } else { accepted.join(", ") }
         ))
     })?);
     let (challenge, _) =

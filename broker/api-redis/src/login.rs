@@ -6,7 +6,7 @@ use crate::session::{Refusal, Session};
 use raftline_proto::resp::parse_integer;
 use raftline_proto::resp::reply::{Protocol, ReplyWriter};
 use raftline_security::Secret;
-use raftline_security::sasl::{Evidence, Mechanism};
+use raftline_security::sasl::{Evidence, Mechanism, SaslError};
 use raftline_services::admission::logins::LoginError;
 use raftline_services::request::RequestContext;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ impl Session {
         let login =
             self.listener.broker.admission.log_in(&request, evidence).await.map_err(|error| match error {
                 // Redis's own text already says this.
-                LoginError::Refused(why) if why == "wrong user name or password" => {
+                LoginError::Refused(why) if why == SaslError::WrongPassword.to_string() => {
                     "WRONGPASS invalid username-password pair or user is disabled.".to_owned()
                 }
                 LoginError::Refused(_) if !has_plain => {

@@ -366,7 +366,8 @@ impl<D: Disk> OpenJob<D> {
             let files: Vec<_> = files.iter().map(|file| file.display().to_string()).collect();
             tracing::warn!(partition = names(group), %group, dir = %dir.display(), files = %files.join(", "),
                 "the broker moved files out of a partition's directory, because they do not belong to its \
-                 log. `files` lists their new paths. You can delete those files");
+                 log. `files` lists their new paths. Keep them until the cluster is healthy, because \
+                 they may be the only copy of another partition's records");
             result = open();
         }
         for _ in 0..MENDED_MAX {

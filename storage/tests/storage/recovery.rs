@@ -210,7 +210,7 @@ fn another_groups_directory_is_refused() {
     let (disk, _, floor) = half_durable();
     let Err(error) = Log::open(disk, &dir(), GroupId(8), options(1 << 20), floor) else { panic!("opened") };
     assert!(matches!(error, OpenError::WrongGroup { expected: GroupId(8), found: GROUP, .. }), "{error}");
-    assert!(error.to_string().contains("belongs to Raft group 7, not to Raft group 8"));
+    assert!(error.to_string().contains("the directory of Raft group 8 holds the log of Raft group 7"));
 }
 
 #[test]

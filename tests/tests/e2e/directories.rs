@@ -117,7 +117,7 @@ async fn an_old_backup_copied_over_the_directory_is_rejected() {
     copy(&backup.join("."), &dir);
     assert_start_fails(&mut cluster, node, &["was overwritten by a copy", "`recorded` is a copy"]).await;
     std::fs::remove_file(&note).expect("it is there");
-    assert_start_fails(&mut cluster, node, &["`recorded` is missing"]).await;
+    assert_start_fails(&mut cluster, node, &["is incomplete", "`recorded` is missing"]).await;
     std::fs::rename(&right_note, &note).expect("it is there");
     // A rejected start must not change anything that would let the next one succeed.
     for _ in 0..2 {

@@ -278,8 +278,8 @@ pub async fn partitions(
         tokio::time::sleep(POLL).await;
     }
     let done = format!(
-        "partitions recovered: {} of {}. Each has only one replica for now. To rebuild their other replicas, \
-         start each lost broker with an empty data directory and --join HOST:PORT\n",
+        "partitions recovered: {} of {}. Each has only one replica until the other brokers are back. If \
+         a broker's data is gone for good, see `raftline cluster replace`\n",
         orders.len(),
         losses.len()
     );
@@ -400,9 +400,9 @@ async fn fresh_snapshot(common: &GlobalOptions) -> anyhow::Result<ClusterSnapsho
 pub(super) async fn confirm(plan: &str) -> anyhow::Result<()> {
     writeln!(
         io::stderr(),
-        "{plan}Restart a lost broker only with an empty data directory. With its old data, it could accept \
-         new records, which would then be lost.\nThis cannot be undone. To continue, type \
-         `{CONFIRMATION}`:"
+        "{plan}Do not start the lost brokers with their old data: they could accept new records, which would \
+         then be lost. Keep that data until every partition has a leader again.\nThis cannot be \
+         undone. To continue, type `{CONFIRMATION}`:"
     )?;
     let typed = tokio::task::spawn_blocking(|| io::stdin().lines().next()).await?.transpose()?;
     ensure!(
