@@ -6,9 +6,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 /// The operator advice that is appended to messages about a corrupt log.
-pub const CORRUPTION_ADVICE: &str = "Check the disk for faults. If other replicas exist, a running broker \
-    repairs the log from them automatically. Otherwise restore an intact copy of the log, and restart the \
-    broker";
+pub const CORRUPTION_ADVICE: &str = "Check the disk for faults. This broker repairs its replica from the \
+    other replicas, and needs no restart. If there are none, restore an intact copy of the log, and \
+    restart the broker. See \"Corrupt replicas\" in docs/recovery.md";
 
 /// The reason why a log could not be opened. Nothing on disk was changed.
 #[derive(Debug, thiserror::Error)]
@@ -68,7 +68,7 @@ pub enum Damage {
     #[error("an entry has the unknown format version {found}")]
     NewerEntry { found: u8 },
     /// A valid entry of another group.
-    #[error("found an entry of Raft group {found} in the log of Raft group {expected}")]
+    #[error("an entry belongs to another partition's log")]
     Group {
         /// The group that owns the log.
         expected: GroupId,
@@ -85,9 +85,7 @@ pub enum Damage {
     )]
     Offset { expected: Offset, found: Offset },
     /// A valid entry whose term is lower than the previous entry's. It is left over from earlier contents of the log.
-    #[error(
-        "an entry is out of order: its Raft term {found} is lower than the previous entry's term {previous}"
-    )]
+    #[error("an entry of Raft term {found} follows one of the later term {previous}")]
     Term {
         /// The term of the previous entry.
         previous: Term,
@@ -107,7 +105,7 @@ pub enum Damage {
     },
     /// The log ends before the position known to have been fsynced, although none of its bytes is invalid. Data was
     /// zeroed or a segment is missing.
-    #[error("the log ends too early, because a file was deleted or partly zeroed")]
+    #[error("the log ends too early, because one of its files was deleted or partly zeroed")]
     Missing,
 }
 
@@ -160,7 +158,7 @@ pub enum HeaderError {
 /// After a partial write, complete rejected entries may remain in the file. They become void once another entry is
 /// written. A restart before that recovers them, as it may recover any unacknowledged entry.
 #[derive(Debug, thiserror::Error)]
-#[error("failed to append to the log, which still ends at entry {} of term {}: {source}", last.index, last.term)]
+#[error("failed to append to the log: {source}")]
 pub struct AppendError {
     /// The last entry that the log really holds.
     pub last: EntryId,
@@ -171,7 +169,7 @@ pub struct AppendError {
 #[derive(Debug, thiserror::Error)]
 pub enum CompactionError {
     /// Only durable entries can be compacted.
-    #[error("it must wait until the log is fsynced through entry {through}. No action is needed")]
+    #[error("the records to compact are not fsynced yet. No action is needed")]
     NotDurable {
         /// The entry through which the log was to be compacted.
         through: Index,
@@ -226,7 +224,7 @@ pub enum InstallError {
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     /// The requested data is before the start of the log.
-    #[error("the requested data was deleted: the log now starts after entry {}, at offset {offset}", previous.index)]
+    #[error("the requested data was deleted: the log now starts at offset {offset}")]
     Trimmed {
         /// The entry before the log's first entry.
         previous: EntryId,
@@ -234,7 +232,7 @@ pub enum ReadError {
         offset: Offset,
     },
     /// The file could not be opened, usually for lack of descriptors. Its contents may be intact.
-    #[error("{}: {source}", file.display())]
+    #[error("{}: {}", file.display(), without_path(file, source))]
     Io { file: PathBuf, source: io::Error },
     /// Written bytes cannot be read: the file is missing or was shortened, or a sector is bad.
     #[error("cannot read {} at byte {at}: {}", file.display(), without_path(file, source))]

@@ -219,8 +219,8 @@ fn handle_signal() -> io::Result<()> {
         Ok(())
     } else {
         Err(io::Error::other(
-            "the broker may not install the SIGBUS handler that it needs to read log files. Allow the \
-             sigaction system call in its seccomp profile, and restart it",
+            "the broker is not allowed to install the SIGBUS handler that it needs to read log files. \
+             Allow the sigaction system call in its seccomp profile, and restart the broker",
         ))
     }
 }

@@ -116,9 +116,9 @@ pub struct StateRecovery {
 }
 
 /// The operator advice that is appended to messages about a corrupt or missing file of Raft state.
-pub const STATE_REBUILD_ADVICE: &str = "At startup, the broker rebuilds the file automatically if enough \
-    other brokers answer. Start those that are down, then restart this broker. If that is not possible, \
-    restore the file or see docs/recovery.md";
+pub const STATE_REBUILD_ADVICE: &str = "The broker cannot rebuild the file while too many other brokers \
+    are down. Start them, then restart this broker. In a single-broker cluster, restore the file if you \
+    have a current copy. See \"A corrupt state file\" in docs/recovery.md";
 
 /// The reason why a state file could not be opened. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
@@ -129,14 +129,14 @@ pub enum StateError {
     /// An fsynced record is corrupt. It may hold a Raft vote, so this broker could vote twice in one term if it ignored
     /// the record.
     #[error(
-        "{}: damaged at byte {at}. This file stores the broker's votes in Raft elections. \
-         {STATE_REBUILD_ADVICE}. Detail: {reason}",
+        "{}, which stores the broker's votes in Raft elections, is damaged at byte {at}. \
+         {STATE_REBUILD_ADVICE}",
         file.display()
     )]
     Damaged { file: PathBuf, at: u64, reason: SlotError },
     /// The file was shortened, so the votes at its end are lost.
     #[error(
-        "{}: the file was shortened, to {bytes} bytes. It stores the broker's votes in Raft elections. \
+        "{}: the file was shortened to {bytes} bytes, so this broker's Raft votes are lost. \
          {STATE_REBUILD_ADVICE}",
         file.display()
     )]

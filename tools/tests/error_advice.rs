@@ -46,7 +46,7 @@ fn restored_identity_file_can_be_adopted() {
     std::fs::remove_file(&file).expect("there");
     assert_start_fails(&broker, &["no identity file", "restore the file `identity`"]);
     std::fs::write(&file, b"nonsense").expect("written");
-    assert_start_fails(&broker, &["is damaged", "has not started since that backup"]);
+    assert_start_fails(&broker, &["is damaged", "after this broker's last successful start"]);
     std::fs::remove_file(&file).expect("there");
     std::fs::copy(&kept, &file).expect("copied");
     assert_start_fails(&broker, &["is a copy", "--adopt-copy"]);

@@ -110,7 +110,7 @@ fn killed_brokers_restart_with_a_different_shard_count() {
     cluster.kill(1);
     std::fs::remove_file(dir.join("shard-0/state")).expect("removed");
     cluster.start_one(1, &["--shards", "1"]);
-    until_said("readmitted", || cluster.log(1));
+    until_said("rebuilt a lost Raft state file", || cluster.log(1));
     until_said("3", || cluster.log(1).matches("the number of shards has changed").count().to_string());
     cluster.until_healthy();
 }

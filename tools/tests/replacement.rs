@@ -225,8 +225,8 @@ fn broker_with_corrupt_votes_or_metadata_recovers_by_itself() {
     let mut three = ThreeBrokers::start(3);
     three.write("t", "1\n");
     for (node, file, says) in [
-        (1, "shard-0/state", "readmitted"),
-        (3, "shard-0/floors", "readmitted"),
+        (1, "shard-0/state", "rebuilt a lost Raft state file"),
+        (3, "shard-0/floors", "rebuilt a lost Raft state file"),
         (2, "groups/0/0000000000000001.segment", "replica repaired"),
     ] {
         three.kill(node);

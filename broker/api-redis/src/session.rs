@@ -266,8 +266,7 @@ fn cannot_open(name: &str, error: OpenError) -> Refusal {
         OpenError::NotATable => {
             format!(
                 "ERR Raftline stores Redis data in the topic {name}, but that topic was created for \
-                 something else. Start the brokers with another --redis-table, or delete the topic and run \
-                 `raftline table create {name} --redis`"
+                 something else. Restart the brokers with --redis-table set to an unused topic name"
             )
         }
         OpenError::Topic(TopicError::Refused(refused)) if !refused.is_retriable() => {

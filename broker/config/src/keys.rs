@@ -160,8 +160,9 @@ pub const KEYS: &[Key] = &[
         ..unset(
             "kafka",
             "[NAME=][SCHEME://]HOST:PORT",
-            "Kafka listener; port 0 picks a free port. SCHEME is as for --grpc, such as sasl+tls. Repeat \
-             the option for several listeners, and give each a NAME [default: none]",
+            "Kafka listener; port 0 picks a free port. For TLS or login, add a SCHEME: tls, mtls, sasl, \
+             sasl+tls (Kafka's SASL_SSL) or sasl+mtls. Repeat the option for several listeners, and give \
+             each a NAME [default: no listener]",
         )
     },
     Key {
@@ -178,8 +179,8 @@ pub const KEYS: &[Key] = &[
         ..unset(
             "http",
             "[SCHEME://]HOST:PORT",
-            "HTTP listener for the schema registry, health checks and metrics; port 0 picks a free port. \
-             SCHEME is as for --grpc: use tls for HTTPS [default: none]",
+            "HTTP listener for the schema registry, health checks and metrics; port 0 picks a free port. For \
+             HTTPS or login, add a SCHEME: tls, mtls, sasl, sasl+tls or sasl+mtls [default: no listener]",
         )
     },
     unset(
@@ -192,8 +193,8 @@ pub const KEYS: &[Key] = &[
         ..unset(
             "etcd",
             "[SCHEME://]HOST:PORT",
-            "Listener for etcd's clients, such as etcdctl; port 0 picks a free port. SCHEME is as for \
-             --grpc, such as tls [default: none]",
+            "Listener for etcd's clients, such as etcdctl; port 0 picks a free port. For TLS or login, add a \
+             SCHEME: tls, mtls, sasl, sasl+tls or sasl+mtls [default: no listener]",
         )
     },
     unset(
@@ -212,8 +213,8 @@ pub const KEYS: &[Key] = &[
         ..unset(
             "redis",
             "[SCHEME://]HOST:PORT",
-            "Listener for Redis clients, such as redis-cli; port 0 picks a free port. SCHEME is as for \
-             --grpc, such as tls [default: none]",
+            "Listener for Redis clients, such as redis-cli; port 0 picks a free port. For TLS or login, add \
+             a SCHEME: tls, mtls, sasl, sasl+tls or sasl+mtls [default: no listener]",
         )
     },
     unset(
@@ -558,9 +559,9 @@ pub const KEYS: &[Key] = &[
         ..unset(
             "max-connections-per-address",
             "[LISTENER=]N",
-            "Maximum number of connections from one IP address to each listener. LISTENER=N applies to one \
-             listener, such as GRPC or the name of a --kafka listener [default: 128 connections that are \
-             still logging in, and any number of others]",
+            "Maximum number of connections, logged in or not, from one IP address to each listener. \
+             LISTENER=N applies to one listener, such as GRPC or the name of a --kafka listener [default: no \
+             limit, except that at most 128 may be waiting to log in]",
         )
     },
     Key {
@@ -568,8 +569,8 @@ pub const KEYS: &[Key] = &[
         ..unset(
             "max-connection-rate",
             "[LISTENER=]N",
-            "Maximum new connections per second on each listener, or only on LISTENER. For limits per \
-             client address, see `raftline quota` [default: no limit]",
+            "Maximum new connections per second on each listener. To limit one listener, give its name, as \
+             in GRPC=100. For limits per client address, see `raftline quota` [default: no limit]",
         )
     },
     one("log-format", "text|json", "text", "Log output format"),

@@ -61,7 +61,8 @@ impl Reader<'_> {
         if config.etcd.is_some() && config.redis.is_some() && config.etcd_table == config.redis_table {
             return Err(self.invalid(
                 "redis-table",
-                "a name that differs from --etcd-table, because etcd and Redis cannot share a table",
+                "a name that differs from --etcd-table (default `etcd`), because etcd and Redis keys must be \
+                 stored in separate topics",
             ));
         }
         Ok(config)

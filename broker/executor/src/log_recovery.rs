@@ -149,7 +149,9 @@ impl<D: Disk> Executor<D> {
                     );
                 } else if recovery.bytes_settled > 0 {
                     tracing::info!(partition, %last, bytes_settled = recovery.bytes_settled,
-                        "log recovered: its newest data was intact, and is now fsynced. No action is needed");
+                        "log recovered: its newest {} bytes were intact, and are now fsynced. No action is \
+                         needed. `last` is the log's last entry, as TERM.INDEX",
+                        recovery.bytes_settled);
                 }
                 tracing::debug!(partition = self.logs.name_of(group), ?recovery, "log opened");
                 // All recovered entries are durable now, and may be acknowledged.

@@ -241,7 +241,8 @@ impl<D: Disk> OpenLogs<D> {
                 if !std::mem::replace(&mut open.full, true) {
                     tracing::warn!(partition = (self.names)(group), %last, error = %source,
                         "failed to append to the log: check the disk and its free space. This replica \
-                         stores no new records until a retry succeeds");
+                         stores no new records until a retry succeeds. `last` is the log's last entry, as \
+                         TERM.INDEX");
                 }
                 if !std::mem::replace(&mut open.refused, true) {
                     self.refused.push(group);
@@ -331,7 +332,8 @@ impl<D: Disk> Executor<D> {
                     tracing::warn!(
                         partition = self.logs.name_of(group), %last,
                         "there is no disk space for the log's next segment file, so this replica cannot \
-                         store new records. Free some disk space"
+                         store new records. Free some disk space. `last` is the log's last entry, as \
+                         TERM.INDEX"
                     );
                     self.logs.needing_segment.insert(group);
                 }

@@ -94,11 +94,11 @@ pub(crate) fn read_refusal(error: &ReadError) -> FetchError {
 /// Returns the next step after a failed read.
 fn read_advice(error: &ReadError) -> &'static str {
     match error {
-        ReadError::Trimmed { .. } => "Retry the request",
+        ReadError::Trimmed { .. } => "Retry the request to search the remaining records",
         ReadError::Io { source, .. } if is_out_of_descriptors(source) => {
             "Raise the broker's limit on open files (ulimit -n)"
         }
-        ReadError::Io { .. } => "If this repeats, fix that error on the broker's machine",
+        ReadError::Io { .. } => "If this repeats, fix the reported error on the broker's machine",
         ReadError::Unreadable { .. } | ReadError::Corrupt { .. } => {
             "Check the broker's disk, and run `raftline cluster health`"
         }

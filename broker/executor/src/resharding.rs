@@ -55,7 +55,7 @@ impl<D: Disk> Resharding<'_, D> {
         let (obstacle, advice) = if old_shards.state.deletions_through == GROUPS_UNKNOWN {
             // Every new shard would inherit the unknown groups, and shard 0 cannot start in that state.
             (
-                "the broker has not finished rebuilding a damaged or missing `shard-N/state` file",
+                "some replicas are offline while the broker rebuilds their lost Raft state",
                 "Wait until `raftline cluster health` reports no offline replicas",
             )
         } else {
@@ -82,8 +82,8 @@ impl<D: Disk> Resharding<'_, D> {
         tracing::warn!(
             shards = before,
             wanted,
-            "--shards {wanted} was not applied, because {obstacle}. The broker keeps running {before} \
-             partition threads. {advice}, then restart the broker"
+            "--shards {wanted} was not applied, because {obstacle}. The broker keeps running with --shards \
+             {before}. {advice}, then restart the broker"
         );
         Ok(before)
     }

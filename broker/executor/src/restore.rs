@@ -99,7 +99,8 @@ pub enum RestoreError {
     #[error("{} already exists: remove it, or restore to another place", .0.display())]
     Exists(PathBuf),
     /// A write failed, for example on a full disk.
-    #[error("{} could not be written: {error}. Remove the partial output, and restore again", directory.display())]
+    #[error("{} could not be written: {error}. Fix that cause first. Then remove the partial output, and \
+        restore again", directory.display())]
     Io { directory: PathBuf, error: io::Error },
 }
 

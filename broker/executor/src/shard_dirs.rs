@@ -32,9 +32,9 @@ pub enum ShardDirsError {
     },
     /// A Raft group's vote is stored in the file of a shard that does not own that group.
     #[error(
-        "{file} and the data directory's `identity` file disagree about the replica in groups/{group}, so \
-         either file may be an old copy. Restore the latest version of both. If that is not possible, \
-         rebuild the broker with `raftline cluster replace`"
+        "{file} does not match the data directory's `identity` file, so one of them may be an old copy. If \
+         you replaced either file, put the original back. Otherwise see \"Replacing a lost data \
+         directory\" in docs/recovery.md"
     )]
     Misplaced { file: PathBuf, group: GroupId },
     /// A shard's file of Raft terms and votes is missing.
@@ -219,10 +219,9 @@ pub(crate) fn torn_logs<D: Disk>(replayed: Replayed, state: &StateFile<D>) -> BT
     homeless.retain(|group| state.get(*group).floor > Position::ZERO);
     if !homeless.is_empty() {
         let groups: Vec<_> = homeless.iter().map(GroupId::to_string).collect();
-        tracing::warn!(groups = %groups.join(","), "some log directories are missing from `groups/` in the \
-            data directory; `groups` lists their names. The broker rebuilds each from the partition's \
-            other replicas. Restore a directory yourself only if no other replica exists, because it may \
-            lack the latest writes. See `raftline cluster health`");
+        tracing::warn!(groups = %groups.join(","), "the logs of some replicas are missing: the data \
+            directory lacks groups/{}. The broker rebuilds each log if its partition has other replicas. \
+            Run `raftline cluster health` to see the affected partitions and the next step", groups.join(", groups/"));
     }
     state.groups().map(|(group, _)| group).filter(|_| is_torn).collect()
 }

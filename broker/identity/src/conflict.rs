@@ -29,10 +29,10 @@ impl Identity {
         let written = std::fs::File::create(&file)
             .and_then(|mut marker| marker.write_all(reason.as_bytes()).and_then(|()| marker.sync_all()));
         if let Err(error) = written {
-            tracing::warn!(file = %file.display(), %error, "failed to write the file that blocks further \
-                starts on this data directory. Do not restart the broker on this directory: it holds a \
-                second cluster, which was created by mistake and would serve clients. The next error says \
-                how to recover");
+            tracing::warn!(file = %file.display(), %error, "do not restart the broker on this data \
+                directory: the broker created a new cluster in it by mistake, so clients would write to \
+                the wrong cluster. The file that prevents such a restart could not be written. The next \
+                error says how to recover");
         }
         IdentityError::SecondCluster { file, reason }
     }

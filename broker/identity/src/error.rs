@@ -55,9 +55,10 @@ pub enum IdentityError {
     },
     /// The directory has data but no identity file.
     #[error(
-        "the data directory {} has data (it contains `{entry}`) but no identity file. For a new broker, \
-         choose an empty directory. Otherwise restore the file `{file}` from a backup, if the broker has \
-         not started since that backup, or replace the directory (docs/recovery.md)",
+        "the data directory {} has data, such as the path `{entry}`, but no identity file. For a new \
+         broker, choose an empty directory. If you have a copy made after this broker's last successful \
+         start, restore the file `{file}`. Otherwise see \"Replacing a lost data directory\" in \
+         docs/recovery.md",
         directory.display(),
         file = file::NAME
     )]
@@ -68,9 +69,9 @@ pub enum IdentityError {
     },
     /// The identity file is corrupt.
     #[error(
-        "the identity file {} is damaged. Restore it from a backup, if the broker has not started since \
-         that backup. Otherwise run `raftline cluster replace` with this broker's --node-id, then start \
-         the broker with an empty data directory and --join. Detail: {reason}",
+        "the identity file {} is damaged. If you have a copy made after this broker's last successful \
+         start, restore only that file. Otherwise see \"Replacing a lost data directory\" in \
+         docs/recovery.md. Detail: {reason}",
         path.display()
     )]
     Damaged { path: PathBuf, reason: String },
@@ -131,8 +132,8 @@ pub enum IdentityError {
     },
     /// A copy overwrote the directory's files in place, or a part of the directory is missing.
     #[error(
-        "the data directory {} {} (its file `{note}` is {what}), so it may lack acknowledged data. Put the \
-         original directory back if you still have it",
+        "the data directory {} {} (the marker file `{note}` is {what}), so it may lack acknowledged data. \
+         Put the original directory back if you still have it",
         directory.display(),
         if *what == "missing" { "is incomplete" } else { "was overwritten by a copy" },
         note = rollback_marker::NAME

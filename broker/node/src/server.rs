@@ -262,9 +262,9 @@ async fn release_directory(identity: &Arc<Identity>, is_right: bool) {
         Ok(Err(error)) => {
             tracing::warn!(
                 %error,
-                "failed to save the other brokers' progress in the `identity` file. No records are \
-                 affected. After its next restart, this broker may not notice if another broker runs on an \
-                 old backup"
+                "failed to update the `identity` file while stopping. No records are affected. After its \
+                 restart, this broker may fail to detect that another broker was started from an outdated \
+                 backup"
             )
         }
         Err(error) => {

@@ -345,8 +345,9 @@ async fn receive(
                         let reason = malformed.to_string();
                         if dropped.admit(&reason, service.clock.monotonic()) {
                             tracing::warn!(peer = %remote.node, %reason, "dropped invalid log entries from \
-                                broker {}, which will send them again. If this repeats, check the network \
-                                and the memory of both machines", remote.node);
+                                broker {}, which will send them again. If this repeats, check for a faulty \
+                                network or faulty RAM on both machines, or report it with `raftline debug \
+                                bundle`", remote.node);
                         }
                         continue;
                     }
@@ -427,6 +428,6 @@ fn check_incarnations(service: &PeerService, remote: Remote, batch: &Batch) -> R
         ("sender", remote.incarnation, pair.0)
     };
     Err(format!(
-        "a message names the {whose}'s data directory as {found}, but the handshake named it as {expected}"
+        "the id of the {whose}'s data directory changed from {expected} to {found} during the connection"
     ))
 }

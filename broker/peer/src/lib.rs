@@ -379,9 +379,10 @@ impl SharedPeers {
         // The write blocks, so it runs on another thread. The process stops only after the mark is written.
         tokio::task::spawn_blocking(move || {
             if let Err(error) = shared.local.identity.mark_refused(&message) {
-                tracing::error!(%error, "failed to mark the data directory as rejected by the cluster, so a \
-                    restart on it is not blocked. Do not start a broker on this directory again, because \
-                    acknowledged records could be lost. The next error gives the reason for the rejection");
+                tracing::error!(%error, "do not restart this broker on its current data directory: \
+                    acknowledged records could be lost. The cluster rejected the directory, and the broker \
+                    failed to save the marker that blocks a restart. The next error gives the reason for the \
+                    rejection");
             }
             shared.refused.send_replace(Some(Rejection { message, is_old_copy: true }));
         });
@@ -397,9 +398,9 @@ impl SharedPeers {
             Ok(Err(error)) => {
                 tracing::warn!(
                     %error,
-                    "failed to save the other brokers' progress in the `identity` file. No records are \
-                     affected. After its next restart, this broker may not notice if another broker runs \
-                     on an old backup"
+                    "failed to update the `identity` file. No records are affected, but after a restart this \
+                     broker may fail to detect that another broker was started from an outdated copy of its \
+                     data directory"
                 )
             }
         }

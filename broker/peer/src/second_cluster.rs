@@ -27,12 +27,11 @@ impl SharedPeers {
             return;
         }
         let reason = format!(
-            "Broker {node} already belongs to a running cluster `{name}`, but was started on a new data \
-             directory without --join, and so created a second cluster. Put the original directory back. \
-             If that directory is lost, run `raftline cluster replace {node}` against broker {other}, then \
-             start this broker with an empty directory and --join.",
+            "This broker was started on a new data directory without --join, and so created a second \
+             cluster, although it is broker {node} of the running cluster `{name}`. Put the original \
+             directory back. If that directory is lost, see \"Replacing a lost data directory\" in \
+             docs/recovery.md.",
             name = hello.cluster_name,
-            other = hello.from_node,
         );
         let message = identity.mark_as_second_cluster(reason).to_string();
         self.refused.send_replace(Some(Rejection { message, is_old_copy: true }));

@@ -182,9 +182,8 @@ impl Cluster {
                 self.forwarder.forget(node);
                 let status = failed.and_then(Result::err);
                 let status = status.as_ref().map_or("no response", |status| status.message());
-                tracing::debug!(%node, status, "the controller, broker {node}, did not answer a forwarded \
-                    metadata change, which may or may not have taken effect. No action is needed unless \
-                    this repeats");
+                tracing::debug!(%node, status, "no valid response came from the controller, broker {node}, \
+                    so a forwarded metadata change may or may not have taken effect");
                 Err(ControllerError::OutcomeUnknown.into())
             }
         }

@@ -128,7 +128,9 @@ impl<D: Disk> SlotFile<D> {
     /// Appends records and returns the file to fsync. After an error, they count as not written.
     pub(super) fn append(&mut self, bodies: &[StateChange]) -> io::Result<Arc<D::File>> {
         let Some(file) = &self.file else {
-            return Err(io::Error::other("the file is not open for writing"));
+            return Err(io::Error::other(
+                "internal error: the file is not open. Please report it with `raftline debug bundle`",
+            ));
         };
         let at = self.slots * SLOT_BYTES as u64;
         // A failed write may have left complete records with valid sequences. Pad with marks to overwrite them all, or

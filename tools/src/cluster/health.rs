@@ -62,8 +62,8 @@ impl Health {
             match status {
                 Err(error @ AdminError::NodeSilent { .. }) => problems.push(error.to_string()),
                 Err(error) => problems.push(format!(
-                    "broker {node} was not checked, because its address could not be looked up in the \
-                     cluster. Run the command again. Cause: {error}"
+                    "broker {node} was not checked. If it was just added or removed, run the command again. \
+                     Looking up its address failed: {error}"
                 )),
                 Ok(status) => {
                     problems.extend(of_peers(sight, status));

@@ -255,7 +255,7 @@ pub async fn partitions(
         }
         (true, true) => {
             "--empty creates a new replica, so it needs a reachable broker that has no replica of the \
-             partition yet. Add a broker, or delete the topic"
+             partition yet. Add a broker first"
         }
     };
     ensure!(!orders.is_empty(), "{}", format!("{plan}{without_copy}").trim_end());

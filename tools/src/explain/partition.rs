@@ -174,7 +174,8 @@ impl PartitionView<'_> {
             (_, None) => format!("broker {node}: its assigned replica is not created or loaded yet"),
             (_, Some(it)) if !it.failure.is_empty() => format!("broker {node}: offline: {}", it.failure),
             (_, Some(it)) if matches!(&*it.role, "stuck" | "busy") => {
-                format!("broker {node}: {}, so its replica did not report its state", it.role)
+                let cause = if it.role == "stuck" { "hangs, possibly on its disk" } else { "is overloaded" };
+                format!("broker {node}: its replica did not report its state, because the broker {cause}")
             }
             (_, Some(it)) if it.term == 0 => format!("broker {node}: {}", it.role),
             (_, Some(ReplicaStatus { role, term, last_index, durable_index, commit_index, .. })) => format!(

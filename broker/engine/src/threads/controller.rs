@@ -119,13 +119,12 @@ impl LocalController {
 const fn busy_text(command: &ControllerCommand) -> Option<&'static str> {
     match command {
         ControllerCommand::RemoveBroker { .. } => Some(
-            "the broker is not removed yet, because another change is still in progress, such as the \
-             handover of its vote on metadata changes: try again in a moment",
+            "the broker was not removed, because another change to the cluster is still in progress: try \
+             again in a moment",
         ),
-        ControllerCommand::AdmitBroker { .. } => Some(
-            "the broker cannot join yet, because another change is still in progress, such as its earlier \
-             removal: try again in a moment",
-        ),
+        ControllerCommand::AdmitBroker { .. } => {
+            Some("the cluster cannot add a broker until another change has finished")
+        }
         _ => None,
     }
 }

@@ -88,8 +88,8 @@ impl HeartbeatSender {
         if let Err(TrySendError::Full(news)) = self.0.try_send(news) {
             tracing::warn!(
                 news = news.description(),
-                "this broker is too busy to process all heartbeats, so it may be slow to notice that \
-                 another broker went down or came back. If this repeats, check its CPU load"
+                "this broker is overloaded, so its failure detector missed the event shown in `news`. Leader \
+                 failover may be delayed. If this repeats, check this broker's CPU load"
             );
         }
     }

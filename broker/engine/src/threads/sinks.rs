@@ -217,8 +217,8 @@ impl TurnReplies {
                 None => tracing::debug!(
                     request = request.0,
                     reply = "discarded",
-                    "a request finished after this broker had stalled and sent the client an error. The \
-                     request may have taken effect despite that error. No action is needed"
+                    "a stalled request has now finished. Its client already got an error, but the request \
+                     may have taken effect. No action is needed"
                 ),
             }
         }

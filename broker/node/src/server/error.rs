@@ -55,8 +55,9 @@ pub enum ServeError {
     Metadata { reason: String },
     /// The data directory is a copy of another one. Starting with `--adopt-copy-token` and this token accepts it.
     #[error(
-        "{reason}. If you made the copy while the broker was stopped, and the broker has not run since, \
-         start with --adopt-copy-token {token}. Otherwise see `raftline cluster replace`"
+        "{reason}. If the copy was made while the broker was stopped, and no start has succeeded since, \
+         start with --adopt-copy-token {token}. Otherwise see \"Replacing a lost data directory\" in \
+         docs/recovery.md"
     )]
     Copy { reason: String, token: String },
     /// Other brokers still run Raftline's first release, which does not support a rolling upgrade to this version.
@@ -69,9 +70,9 @@ pub enum ServeError {
     /// The data directory is from the first release, and a peer's address is not configured, so the broker cannot check
     /// whether that peer still runs the first release.
     #[error(
-        "Not started, and the data directory is unchanged: --peer has no address for broker {node}. Add \
-         it. To upgrade from Raftline 0.1.0, this broker must contact every other broker and check that \
-         none still runs 0.1.0"
+        "cannot upgrade the data directory from Raftline 0.1.0: --peer has no address for broker {node}. \
+         Add it, so that this broker can check that no other broker still runs 0.1.0. The data directory \
+         is unchanged"
     )]
     UnnamedOldPeer { node: NodeId },
     /// The cluster rejected this node.
@@ -103,8 +104,8 @@ pub enum ServeError {
 fn without_repair(reason: &str) -> String {
     reason.replace(
         CORRUPTION_ADVICE,
-        "There is no other broker to repair it from. Check the disk for faults, and restore the data \
-         directory from a backup (docs/recovery.md)",
+        "There is no other broker to repair it from. Check the disk for faults, and see \"Restoring a \
+         backup\" in docs/recovery.md",
     )
 }
 

@@ -77,8 +77,8 @@ async fn find_former_cluster(
             check_node_id_is_free(identity, &members.brokers)?;
             if members.joined.is_some() {
                 tracing::info!(
-                    "joining the cluster again with a new data directory: the cluster no longer uses this \
-                     broker's previous directory"
+                    "joining the cluster again: this broker was started with a new data directory, which \
+                     takes the place of its previous one. No action is needed"
                 );
                 return Ok(Some(members));
             }
@@ -112,7 +112,7 @@ impl Registrant<'_> {
             match read_metadata(self.announce(|_| true).await?, self.view).await {
                 Ok(()) => return Ok(()),
                 Err(error) => tracing::debug!(
-                    cause = error.message(),
+                    cause = describe(&error),
                     "failed to fetch the cluster's metadata while joining; retrying"
                 ),
             }

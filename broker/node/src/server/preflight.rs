@@ -34,9 +34,9 @@ pub(super) async fn refuse_old_peers(config: &Config) -> Result<(), ServeError> 
 pub(super) fn copy_policy(config: &Config) -> CopyPolicy {
     if config.copies == CopyPolicy::Adopted {
         tracing::warn!(
-            "--adopt-copy disables the check for a copied data directory, so an outdated copy would go \
-             unnoticed and could lose acknowledged records. Remove the flag. If the broker then finds a \
-             copy, it prints an --adopt-copy-token for that copy only"
+            "--adopt-copy disables the check for a copied data directory, so starting on an outdated copy \
+             could lose acknowledged records. Remove the flag. To move the directory safely, see \"Moving \
+             a data directory\" in docs/recovery.md"
         );
         return CopyPolicy::Adopted;
     }
@@ -44,8 +44,8 @@ pub(super) fn copy_policy(config: &Config) -> CopyPolicy {
         Some(token) if *token == identity::copy_token(&config.data_dir) => CopyPolicy::Adopted,
         Some(_) => {
             tracing::info!(
-                "--adopt-copy-token has no effect, because the token was already used or is for another \
-                 directory. Remove the option. If the broker needs a new token, it prints one and exits"
+                "--adopt-copy-token has no effect, and you can remove it. A token allows one specific copy \
+                 of a data directory, and this token was already used or is for another copy"
             );
             CopyPolicy::Refused
         }

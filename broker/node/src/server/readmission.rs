@@ -169,16 +169,16 @@ fn log_progress(shard: u32, unknown: Option<&Unknown>) {
         Some(Unknown::Terms(groups)) => tracing::warn!(
             shard,
             replicas = groups.len(),
-            "this broker rebuilt a lost Raft state file in shard-{shard}/ and was readmitted to the \
-             cluster. Some replicas stay offline until their partitions' other brokers answer, so start \
-             any broker that is down. `raftline cluster health` lists those replicas"
+            "this broker rebuilt a lost Raft state file in its data directory, under shard-{shard}/. Some \
+             replicas stay offline until it can reach the other brokers that host those partitions. Start \
+             any broker that is down. `raftline cluster health` lists the offline replicas"
         ),
         Some(Unknown::Groups) => {}
         None => tracing::info!(
             shard,
-            "this broker rebuilt a lost Raft state file in shard-{shard}/ with the other brokers' help, \
-             and was readmitted to the cluster. Each replica votes in elections again once it has caught \
-             up. No action is needed"
+            "this broker rebuilt a lost Raft state file in its data directory, under shard-{shard}/. The \
+             affected replicas vote in leader elections again once they have caught up. No action is \
+             needed"
         ),
     }
 }

@@ -25,16 +25,24 @@ pub(super) fn claim_or_replace(config: &mut Config) -> Result<Identity, ServeErr
         let advice = match error.kind() {
             ErrorKind::PermissionDenied => "Make its parent directory writable",
             ErrorKind::ResourceBusy => {
-                "A mount point cannot be renamed, so move its contents away and start with --join"
+                "A mount point cannot be renamed. Move its contents elsewhere, then start the broker with \
+                 --join set to a running broker's address, and without --peer"
             }
-            _ => "Move its contents away and start with --join",
+            ErrorKind::DirectoryNotEmpty => {
+                "The new name, which ends in `.removed-ID`, is taken by another directory. Rename that \
+                 directory, and start the broker again"
+            }
+            _ => {
+                "Move the directory's contents elsewhere, then start the broker with --join set to a \
+                 running broker's address, and without --peer"
+            }
         };
         let cause = format!(
             "failed to rename the old data directory {}: {error}. {advice}",
             config.data_dir.display()
         );
         io(
-            "this broker was removed from the cluster and cannot rejoin",
+            "this broker was removed from the cluster, and needs an empty data directory to rejoin",
             std::io::Error::new(error.kind(), cause),
         )
     })?;
@@ -66,9 +74,9 @@ pub(super) async fn wait_if_removed(
 /// removal before the transport has recorded it.
 pub(super) fn record_removal(ended: &Result<(), ServeError>, config: &Config, identity: &Identity) {
     if let Some(Err(error)) = removal_message(ended, config).map(|message| identity.mark_refused(message)) {
-        tracing::warn!(%error, "failed to record this broker's removal in its data directory. If the broker \
-            should stay removed, no action is needed. Otherwise --rejoin-after-removal takes one extra \
-            restart: the next start records the removal and exits");
+        tracing::warn!(%error, "failed to record in the data directory that this broker was removed from \
+            the cluster. This matters only if you want the broker to rejoin: fix the reported error, and \
+            expect its next start to exit. The start after that rejoins");
     }
 }
 

@@ -279,7 +279,7 @@ impl Tables {
         let found = self.redis_table(&table.topic.name, Some(table)).ok();
         let found = found.filter(|found| found.topic.id == table.topic.id).ok_or(
             "ERR the command failed, because the topic that stored the Redis keys was deleted. Its keys are \
-             lost",
+             lost. A retry uses a new, empty topic",
         )?;
         if !Arc::ptr_eq(&std::mem::replace(table, found), table) {
             return Ok(());

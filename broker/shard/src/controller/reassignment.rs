@@ -64,8 +64,8 @@ pub(super) fn place(
     let changes = changes_of(partition);
     if let Some(node) = wanted.iter().find(|node| changes.lost.contains(node)) {
         let why = format!(
-            "broker {node} cannot get a new replica of {name}/{index} yet, because the replica that it lost \
-             still counts as a member of the partition. Try again in a moment"
+            "broker {node} lost its replica of {name}/{index}, and cannot get a new replica until the \
+             partition's leader has removed the lost one. Try again in a moment"
         );
         return Err(ControllerError::InvalidAssignment { why });
     }
@@ -138,16 +138,17 @@ fn witnesses(
         [] => Ok(witnesses),
         [node] if wanted.len() >= 3 && wanted.first() != Some(node) => Ok(witnesses),
         [node] if wanted.len() < 3 => Err(format!(
-            "broker {node} is a witness of the partition, and stores no records. The list also needs at \
-             least two full replicas, which store records. Add a broker to the list"
+            "a partition with a witness needs at least two full replicas, because the witness, broker \
+             {node}, stores no records. Add another broker as a full replica"
         )),
         [node] => Err(format!(
             "broker {node} is a witness of the partition, and stores no records, so it cannot be first in \
              the list. The first broker is the preferred leader"
         )),
         [.., other, node] => Err(format!(
-            "brokers {other} and {node} would both be witnesses, which vote but store no records. Keep only \
-             one witness in the list. A broker that has been a witness of the partition stays one"
+            "a partition can have only one witness, but brokers {other} and {node} would both be witnesses. \
+             A broker that has been a witness of the partition can never become a full replica. Leave out \
+             one of the two brokers"
         )),
     }
 }

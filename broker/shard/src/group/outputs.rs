@@ -248,8 +248,8 @@ impl Group {
     ) -> KindNotice {
         let Some(Received { entries, payload }) = received else {
             return KindNotice::Failed(ShardAlarm::Unexpected(
-                "the replica was taken offline before it could append log entries that it never received \
-                 from the leader",
+                "the replica was taken offline, because log entries that it was about to append were missing \
+                 from memory",
             ));
         };
         let (skipped, taken) = entries.split_at(skip.min(entries.len()));

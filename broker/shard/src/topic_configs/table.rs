@@ -161,9 +161,9 @@ pub(super) const MIN_INSYNC_REPLICAS: ConfigKey = key(
     Int,
     ReplicasAwaited,
     Integer { min: 1, max: VOTERS_MAX as i64 },
-    "The minimum number of replicas that must have a record before an acks=all request is acknowledged. \
-     Raftline always waits for a majority of the replicas, so it rejects a value above the majority. If \
-     raftline.durability is leader or none, the only valid value is 1.",
+    "The minimum number of replicas that must have a record before an acks=all request is acknowledged. By \
+     default, Raftline waits for a majority of the replicas: a lower value changes nothing, and a higher one \
+     is rejected. If raftline.durability is leader or none, only 1 is accepted.",
 );
 
 pub(super) const RAFTLINE_DURABILITY: ConfigKey = key(

@@ -139,8 +139,8 @@ pub(crate) fn check_partitions(configs: &Configs, partitions: u32) -> Result<(),
         return Ok(());
     }
     let why = if TableKind::of(configs) == Some(TableKind::ShardedRedis) {
-        "a sharded Redis table gains a partition only when one of its regions (ranges of hash slots) \
-         splits. Use `raftline table split` instead"
+        "partitions cannot be added directly, because this topic stores a sharded Redis table. To add one, \
+         run `raftline table split`"
     } else {
         "this topic is a key-value table, and a table has exactly one partition so that all its changes \
          are ordered. To spread the load, create more tables instead"

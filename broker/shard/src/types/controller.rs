@@ -448,6 +448,12 @@ impl fmt::Display for ControllerError {
             Self::InternalTopic { name, reason } => {
                 write!(formatter, "`{}` is an internal topic: {reason}", DisplayName(name))
             }
+            Self::InvalidPartitions { asked, min, .. } if *min > 1 && asked < min => {
+                write!(
+                    formatter,
+                    "the topic has {min} partitions, and the number cannot be reduced to {asked}"
+                )
+            }
             Self::InvalidPartitions { asked, min, max } => {
                 write!(
                     formatter,
@@ -522,8 +528,8 @@ impl fmt::Display for ControllerError {
                 write!(
                     formatter,
                     "this request needs {asked} replicas on broker {node}, which has room for only {room} \
-                     more (its limit is {max}). Ask for fewer partitions or replicas, or add brokers. To \
-                     raise the limit, see the line `can hold at most` in the log of broker {node}"
+                     more (its limit is {max}). Ask for fewer partitions or replicas, or add brokers. That \
+                     broker's startup log says how to raise the limit: search for `can hold at most`"
                 )
             }
             Self::SchemasChanged => formatter.write_str(
