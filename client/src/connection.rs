@@ -181,7 +181,9 @@ pub(crate) fn describe_status(status: &tonic::Status) -> String {
         source = error.source();
     }
     // Two libraries wrap the broker's message in their own text.
-    if let Some(at) = text.find(PROTOCOL_MISMATCH_PREFIX) {
+    if let Some(at) =
+        text.find(PROTOCOL_MISMATCH_PREFIX).or_else(|| text.find("a gRPC client connected to the"))
+    {
         return text[at..].trim_end_matches(['"', ')']).to_owned();
     }
     if status.code() == tonic::Code::Unauthenticated {

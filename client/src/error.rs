@@ -401,7 +401,8 @@ pub enum AdminError {
     },
 }
 
-const MAY_BE_DONE: &str = ", and may or may not have taken effect. Check the current state before you retry";
+const MAY_BE_DONE: &str = ", and may or may not have taken effect. Before you retry, check the current state \
+    and `raftline cluster health`";
 
 impl CommitError {
     /// Describes the error as [`AdminError::brief`] does.

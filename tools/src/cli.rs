@@ -190,21 +190,28 @@ pub enum Command {
     Broker(broker::BrokerArgs),
 }
 
-/// Adds the right flag to the error for a connection flag of Kafka's tools. It is no alias, because those flags take the
-/// address of another listener.
+/// Explains what to use instead of a flag of Kafka's tools. These flags are no aliases, because their meaning differs.
 pub(crate) fn with_kafka_hint(mut error: clap::Error) -> clap::Error {
-    const KAFKA_FLAGS: [&str; 4] =
-        ["--bootstrap-server", "--bootstrap-servers", "--broker-list", "--zookeeper"];
     if error.kind() == ErrorKind::UnknownArgument
         && let Some(ContextValue::String(flag)) = error.get(ContextKind::InvalidArg)
-        && KAFKA_FLAGS.contains(&flag.as_str())
+        && let Some(hint) = kafka_hint(flag)
     {
-        let hint = "use --brokers HOST:PORT, or -b, with a broker's gRPC port (9192 by default) instead of its Kafka port";
         error.remove(ContextKind::SuggestedArg);
         error.remove(ContextKind::Usage);
         error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![hint.into()]));
     }
     error
+}
+
+fn kafka_hint(flag: &str) -> Option<&'static str> {
+    Some(match flag {
+        "--bootstrap-server" | "--bootstrap-servers" | "--broker-list" | "--zookeeper" => {
+            "use --brokers HOST:PORT, or -b, with a broker's gRPC port (9192 by default) instead of its Kafka port"
+        }
+        "--execute" => "leave out --execute: commands take effect at once. To preview a reset, add --dry-run",
+        "--from-beginning" => "use --from start",
+        _ => return None,
+    })
 }
 
 #[cfg(test)]
@@ -215,6 +222,18 @@ mod tests {
     #[test]
     fn clap_definition_is_valid() {
         Cli::command().debug_assert();
+    }
+
+    #[test]
+    fn flags_of_kafkas_tools_get_a_hint() {
+        for (line, hint) in [
+            ("raftline group reset g --topic t --to-latest --execute", "add --dry-run"),
+            ("raftline consume t --from-beginning", "use --from start"),
+        ] {
+            let error = Cli::command().try_get_matches_from(line.split(' ')).unwrap_err();
+            let text = with_kafka_hint(error).to_string();
+            assert!(text.contains(hint) && text.matches("tip").count() == 1, "{text}");
+        }
     }
 
     #[test]

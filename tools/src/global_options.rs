@@ -91,14 +91,21 @@ impl GlobalOptions {
             ConnectError::Unreachable { tried } if tried.to_string().contains("does not answer in TLS") => {
                 anyhow!("{tried}{}", problem())
             }
+            ConnectError::Unreachable { tried } if tried.to_string().contains(": use the gRPC port") => {
+                anyhow!("{tried}")
+            }
+            ConnectError::Unreachable { tried } if self.brokers.iter().any(|it| it.contains("://")) => {
+                anyhow!("no broker answered. Give --brokers as HOST:PORT, not as a URL.\nTried {tried}")
+            }
             ConnectError::Unreachable { tried } if tried.to_string().contains("cannot resolve") => anyhow!(
                 "no broker answered. If the address is wrong, set it with --brokers or \
                  RAFTLINE_BROKERS.\nTried {tried}{}",
                 problem()
             ),
             ConnectError::Unreachable { tried } => anyhow!(
-                "no broker answered: is the cluster up? If the address is wrong, set it with --brokers or \
-                 RAFTLINE_BROKERS. To start a local broker, run `raftline broker --dev`.\nTried {tried}{}",
+                "no broker answered: is the cluster up? To try another broker, give its gRPC address with \
+                 --brokers or RAFTLINE_BROKERS. For a local test broker, run `raftline broker --dev`.\nTried \
+                 {tried}{}",
                 problem()
             ),
             ConnectError::NotAuthenticated { tried } => {

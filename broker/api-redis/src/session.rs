@@ -265,8 +265,9 @@ fn cannot_open(name: &str, error: OpenError) -> Refusal {
     match error {
         OpenError::NotATable => {
             format!(
-                "ERR Raftline stores Redis data in the topic {name}, but that topic was created for \
-                 something else. Restart the brokers with --redis-table set to an unused topic name"
+                "ERR Raftline stores Redis data in the topic {name}, but that topic is not a Redis table. If \
+                 it holds no data that you need, delete it and try again. Otherwise restart the brokers with \
+                 --redis-table set to an unused name"
             )
         }
         OpenError::Topic(TopicError::Refused(refused)) if !refused.is_retriable() => {

@@ -85,12 +85,13 @@ impl Values {
     /// Returns one line per key, with its name, value and origin.
     pub fn listing(&self) -> String {
         let mut text = String::new();
+        let width = KEYS.iter().map(|key| key.name.len()).max().unwrap_or(0);
         for key in KEYS {
             let (value, origin) = match self.0.get(key.name) {
                 Some(value) => (crate::security_options::redacted(&value.texts), value.origin.to_string()),
                 None => ("-".to_owned(), "not set".to_owned()),
             };
-            text.push_str(&format!("{:<24} {value:<40} {origin}\n", key.name));
+            text.push_str(&format!("{:<width$} {value:<40} {origin}\n", key.name));
         }
         text
     }

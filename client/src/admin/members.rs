@@ -87,7 +87,8 @@ impl Admin {
         let (node, incarnation) = (broker.node, broker.incarnation.clone());
         let (is_lost, accepts_loss) = (removal != Removal::Drained, removal == Removal::LostWithRecords);
         let request = api::RemoveBrokerRequest { node, is_lost, incarnation, accepts_loss };
-        self.request(&format!("remove broker {node}"), Recipient::Controller, |mut stub| {
+        let question = format!("{} broker {node}", if is_lost { "replace" } else { "remove" });
+        self.request(&question, Recipient::Controller, |mut stub| {
             let request = request.clone();
             async move { stub.remove_broker(request).await }
         })

@@ -227,8 +227,7 @@ fn of_node(status: &NodeStatus) -> Vec<String> {
     if status.connections_refused {
         problems.push(format!(
             "broker {node} rejected connections in the last minute because it reached its connection limit. \
-             Close idle clients, or raise the broker option --max-connections. Its default is reduced if \
-             `ulimit -n` is below 16384"
+             Close idle clients, or raise the broker option --max-connections. If the broker's `ulimit -n` is below 16384, raise that too"
         ));
     }
     if status.alarm_count > 0 {
@@ -384,7 +383,7 @@ fn out_of_sync(sight: &ClusterSnapshot) -> Vec<String> {
         (false, places) => format!(
             "broker {node} has lost its data, including its replicas of {places}. To rebuild them, start \
              broker {node} with an empty data directory and --join HOST:PORT. If that broker will not \
-             return, move its replicas to other brokers (raftline cluster drain {node})"
+             return, move its replicas to a spare broker (raftline cluster drain {node})"
         ),
     };
     lacking.into_iter().map(line).chain(last_copies(sight)).collect()

@@ -278,8 +278,8 @@ pub async fn partitions(
         tokio::time::sleep(POLL).await;
     }
     let done = format!(
-        "partitions recovered: {} of {}. Each has only one replica until the other brokers are back. If \
-         a broker's data is gone for good, see `raftline cluster replace`\n",
+        "partitions recovered: {} of {}. Each has only one replica until the other brokers are back. To bring them \
+         back, see \"Recovering from a lost majority\" in docs/recovery.md\n",
         orders.len(),
         losses.len()
     );

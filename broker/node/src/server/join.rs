@@ -289,7 +289,8 @@ fn check_node_id_is_free(identity: &Identity, brokers: &[BrokerRecord]) -> Resul
         Some(other) => Err(ServeError::Rejected(format!(
             "the cluster already has a broker {node} (at {}, with data directory id {}). To add a new \
              broker, choose another --node-id. To replace broker {node} after its data directory was lost, \
-             run `raftline cluster replace {node}` against a running broker, then start this broker again",
+             run `raftline cluster replace {node}` against a running broker, then start this broker with \
+             --join and without --peer",
             other.grpc_address, other.incarnation
         ))),
     }
