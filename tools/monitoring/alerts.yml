@@ -8,7 +8,7 @@ groups:
         labels: { severity: critical, job: "raftline" }
         annotations:
           summary: "Prometheus cannot scrape any broker, so no other alert can fire."
-          description: "Run `raftline cluster health`. If the cluster is up, check the targets of the Prometheus job. Each broker must be started with `--http`. If ACLs are enforced, the user that Prometheus logs in as needs `describe` permission on the cluster."
+          description: "Either all brokers are down, or Prometheus cannot read their metrics. If `raftline cluster health` shows that they are up, check the targets of the Prometheus job. Each broker must be started with `--http`. If ACLs are enforced, the user that Prometheus logs in as needs `describe` permission on the cluster."
       - alert: RaftlineBrokerDown
         expr: "up{job=\"raftline\"} == 0"
         for: 2m
@@ -22,7 +22,7 @@ groups:
         labels: { severity: warning, job: "raftline" }
         annotations:
           summary: "{{ $labels.instance }} cannot reach broker {{ $labels.peer }}."
-          description: "If both brokers are running, check their certificates and the network between them. `raftline cluster health` shows the last connection error."
+          description: "Check that the unreachable broker, which the `peer` label names, is running. If it is, check the brokers' certificates and the network between them. `raftline cluster health` shows the last connection error."
       - alert: RaftlineCoordinatorLeaderless
         expr: "sum by (job) (raftline_coordinator_leader{job=\"raftline\"}) == 0"
         for: 1m
@@ -56,7 +56,7 @@ groups:
         for: 10m
         labels: { severity: warning, job: "raftline" }
         annotations:
-          summary: "{{ $labels.instance }} has less than 10% of its disk left for new records."
+          summary: "{{ $labels.instance }} is low on disk space. Less than 10% of the disk remains until the broker rejects produce requests."
           description: "Lower `retention.bytes` or `retention.ms` of large topics with `raftline topic alter`, enlarge the disk, or add a broker."
       - alert: RaftlineDiskFull
         expr: "raftline_disk_free_bytes{job=\"raftline\"} < raftline_disk_reserve_bytes{job=\"raftline\"}"
@@ -78,21 +78,21 @@ groups:
         labels: { severity: warning, job: "raftline" }
         annotations:
           summary: "{{ $labels.instance }} has reached the connection limit of its {{ $labels.door }} API."
-          description: "Find the client that leaves connections open, and limit it with `--max-connections-per-address`. If the broker's file descriptor limit (`ulimit -n`) is below 16384, raise it, which also raises the default connection limits."
+          description: "Look for clients that leave connections open, and limit each client address with `--max-connections-per-address`. Otherwise raise `--max-connections`, whose default is reduced if `ulimit -n` is below 16384."
       - alert: RaftlineCertificateExpiring
         expr: "raftline_certificate_expiry_timestamp_seconds{job=\"raftline\"} - time() < 14 * 86400"
         for: 10m
         labels: { severity: warning, job: "raftline" }
         annotations:
           summary: "The {{ $labels.file }} certificate of {{ $labels.instance }} expires within 14 days."
-          description: "The alert names the certificate file by its role: server, peer, ca or client-ca. Replace that file. The broker reloads it within 2 s, without a restart. `raftline cluster health` warns if the new certificate cannot be used."
+          description: "Replace the file that the `file` label names: server is `--tls-cert`, peer is `--peer-tls-cert`, ca is `--tls-ca`, and client-ca is `--tls-client-ca`. The broker reloads it within 2 s, without a restart. `raftline cluster health` warns if the new certificate cannot be used."
       - alert: RaftlineClockDoubted
         expr: "raftline_clock_doubted{job=\"raftline\"} == 1"
         for: 10m
         labels: { severity: warning, job: "raftline" }
         annotations:
           summary: "The clock of {{ $labels.instance }} jumped or differs from the other brokers' clocks, so time-based retention is paused."
-          description: "Correct the broker's clock. Retention resumes when at least three brokers' clocks agree. In a smaller cluster, confirm the corrected time with `raftline cluster trust-clock NODE`."
+          description: "The broker deletes no records by age while its clock seems wrong. Correct the clock. With three or more brokers, deletion then resumes automatically. In a smaller cluster, also confirm the corrected time with `raftline cluster trust-clock NODE`."
       - alert: RaftlineGroupAbandoned
         expr: "raftline_group_members{job=\"raftline\"} == 0 and delta(raftline_group_lag_records{job=\"raftline\"}[10m]) > 0"
         for: 15m
@@ -106,32 +106,32 @@ groups:
         labels: { severity: warning, job: "raftline" }
         annotations:
           summary: "Share group {{ $labels.group }} has not finished processing a record that is over an hour old."
-          description: "Run `raftline share describe GROUP`. If the group has no members, or its backlog grows, start more consumers before retention deletes the records. The group stops reading a partition that has `share.partition.max.record.locks` unfinished records, including delayed ones. In that case, raise the limit with `raftline share alter`. If the group delays records for over an hour on purpose, raise the alert's threshold."
+          description: "Run `raftline share describe GROUP`. If the group has no members, or its backlog grows, start more consumers before retention deletes the records. If a partition has as many unfinished records as the group config `share.partition.max.record.locks` allows, raise that limit with `raftline share alter`. If the group delays records for over an hour on purpose, raise the alert's threshold."
       - alert: RaftlineDeadLettersStuck
         expr: "raftline_share_group_pending_dead_letters{job=\"raftline\"} > 0"
         for: 10m
         labels: { severity: warning, job: "raftline" }
         annotations:
           summary: "Share group {{ $labels.group }} has {{ $value }} records waiting to be written to its dead-letter topic."
-          description: "Find the dead-letter topic with `raftline share configs GROUP`. It must exist, have a leader, and have `errors.deadletterqueue.group.enable=true`. To create it, run `raftline share alter GROUP --create-dlq`. The broker that leads the records' original partition logs why a write failed. If that partition's leader has changed, the writes resume only when a consumer fetches from it. The group stops reading a partition that has `share.partition.max.record.locks` unfinished records, including these."
+          description: "The group may stall until its dead-letter records are written. Run `raftline share describe GROUP`, which reports a missing or misconfigured dead-letter topic and the fix. Otherwise check `raftline cluster health` and the brokers' logs. Keep one of the group's consumers running: after a leader change, the writes resume only when a consumer fetches."
       - alert: RaftlineLastStableOffsetStuck
         expr: "raftline_oldest_transaction_age_seconds{job=\"raftline\"} > raftline_transaction_timeout_max_seconds{job=\"raftline\"}"
         for: 5m
         labels: { severity: critical, job: "raftline" }
         annotations:
           summary: "A transaction on {{ $labels.instance }} has been open for longer than the maximum transaction timeout, so `read_committed` consumers cannot read past it."
-          description: "The metric `raftline_topic_oldest_transaction_age_seconds` names the topic. Check with `raftline cluster health` that every partition of `__transaction_state` has a leader; transactions cannot end without one. Then run `raftline transaction find-hanging`, and the abort commands that it prints. If it prints none, find the transaction with `raftline transaction list --state Ongoing`, and run `raftline transaction abort ID`."
+          description: "Check with `raftline cluster health` that every partition of `__transaction_state` has a leader; transactions cannot end without one. Then run `raftline transaction find-hanging`, and the abort commands that it prints. If it prints none, find the transaction with `raftline transaction list --state Ongoing`, and run `raftline transaction abort ID`. To find the affected topic, query `raftline_topic_oldest_transaction_age_seconds`."
       - alert: RaftlineAuditStalled
         expr: "raftline_audit_events_waiting{job=\"raftline\"} > 0"
         for: 5m
         labels: { severity: warning, job: "raftline" }
         annotations:
           summary: "{{ $labels.instance }} cannot write to the audit log."
-          description: "Run `raftline cluster health` to see why the topic `__audit` has no leader, and start the brokers that are down. Save this broker's log output: the waiting audit events are also logged there, and no other copy survives if the broker stops."
+          description: "The topic `__audit` probably has no leader. Run `raftline cluster health`, and start the brokers that are down. Save this broker's log output: if the broker stops, that is the only copy of the audit events that it could not write."
       - alert: RaftlineAlarm
         expr: "increase(raftline_alarms_total{job=\"raftline\"}[1h]) > 0"
         for: 0m
         labels: { severity: critical, job: "raftline" }
         annotations:
-          summary: "An internal consistency check failed on {{ $labels.instance }}. The cause is a bug, or bad data from another broker or the disk."
-          description: "Save the broker's log output and a copy of its data directory. Check the copy with `raftline log verify DIR`, and compare it with another broker's data directory with `raftline log diff DIR DIR`. Include the results in a bug report."
+          summary: "An internal consistency check failed on {{ $labels.instance }}. This indicates a bug or corrupt data, and should be reported."
+          description: "The broker's data may be corrupt. `raftline cluster health` shows which check failed. Save the broker's log output and a copy of its data directory. Check the copy with `raftline log verify DIR`, and compare it with another broker's data directory with `raftline log diff DIR DIR`. Include the results in a bug report."
