@@ -4,14 +4,13 @@ use crate::admin::Admin;
 use crate::clock::{self, format_duration};
 use crate::cluster::{Backoff, Cluster, time_left};
 use crate::config::{ClientConfig, ConsumerConfig, GroupConsumerConfig, MissingTopic, ProducerConfig};
-use crate::connection::NOT_AUTHENTICATED;
+use crate::connection::{NOT_AUTHENTICATED, WRONG_PORT_PREFIXES};
 use crate::consumer::Consumer;
 use crate::error::{Attempt, Attempts, ConnectError};
 use crate::group_consumer::GroupConsumer;
 use crate::producer::Producer;
 use crate::table::{RedisTable, Table};
 use crate::transactions::{Pipeline, TransactionConfig, TransactionError, TransactionalProducer};
-use raftline_proto::PROTOCOL_MISMATCH_PREFIX;
 use std::sync::Arc;
 
 /// A connection to a cluster. Cheap to clone; all clones share connections and metadata.
@@ -57,7 +56,11 @@ impl Client {
                 Ok(Ok(_)) => return Ok(Self { cluster }),
                 Ok(Err(attempts)) => {
                     tried = attempts;
-                    if tried.0.iter().all(|attempt| attempt.reason.starts_with(PROTOCOL_MISMATCH_PREFIX)) {
+                    if tried
+                        .0
+                        .iter()
+                        .all(|attempt| WRONG_PORT_PREFIXES.iter().any(|it| attempt.reason.starts_with(it)))
+                    {
                         return Err(ConnectError::WrongPort { tried });
                     }
                     if tried.0.iter().all(|attempt| attempt.reason.starts_with(NOT_AUTHENTICATED)) {

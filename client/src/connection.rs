@@ -169,6 +169,12 @@ pub(crate) fn final_refusal(status: &tonic::Status) -> Option<Refusal> {
     Some(Refusal { code, message: describe_status(status) })
 }
 
+/// The beginning of the explanation that a broker's HTTP listener sends to a gRPC client.
+pub(crate) const HTTP_MISMATCH_PREFIX: &str = "a gRPC client connected to the HTTP port";
+
+/// The beginnings of the explanations that a broker's Kafka and HTTP listeners send to a gRPC client.
+pub(crate) const WRONG_PORT_PREFIXES: [&str; 2] = [PROTOCOL_MISMATCH_PREFIX, HTTP_MISMATCH_PREFIX];
+
 /// Returns a readable message for a failed call. tonic nests the real cause one or two errors deep.
 pub(crate) fn describe_status(status: &tonic::Status) -> String {
     let mut text = status.message().to_owned();
@@ -181,9 +187,7 @@ pub(crate) fn describe_status(status: &tonic::Status) -> String {
         source = error.source();
     }
     // Two libraries wrap the broker's message in their own text.
-    if let Some(at) =
-        text.find(PROTOCOL_MISMATCH_PREFIX).or_else(|| text.find("a gRPC client connected to the"))
-    {
+    if let Some(at) = WRONG_PORT_PREFIXES.iter().find_map(|prefix| text.find(prefix)) {
         return text[at..].trim_end_matches(['"', ')']).to_owned();
     }
     if status.code() == tonic::Code::Unauthenticated {

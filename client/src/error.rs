@@ -468,11 +468,13 @@ fn address_advice(tried: &Attempts) -> &'static str {
     }
 }
 
-/// Explains each connection to a Kafka port, with the gRPC address that the broker suggested.
+/// Explains each connection to a Kafka or HTTP port, with the gRPC address that the broker suggested.
 fn wrong_ports(tried: &Attempts) -> String {
     let each = tried.0.iter().map(|Attempt { address, reason }| {
         let grpc = reason.rsplit_once(": use ").map_or("the broker's gRPC port", |(_, port)| port);
-        format!("{address} is a Kafka port, but this client uses gRPC. Connect to {grpc}")
+        let kind =
+            if reason.starts_with(crate::connection::HTTP_MISMATCH_PREFIX) { "an HTTP" } else { "a Kafka" };
+        format!("{address} is {kind} port, but this client uses gRPC. Connect to {grpc}")
     });
     each.collect::<Vec<_>>().join(". ")
 }

@@ -91,9 +91,6 @@ impl GlobalOptions {
             ConnectError::Unreachable { tried } if tried.to_string().contains("does not answer in TLS") => {
                 anyhow!("{tried}{}", problem())
             }
-            ConnectError::Unreachable { tried } if tried.to_string().contains(": use the gRPC port") => {
-                anyhow!("{tried}")
-            }
             ConnectError::Unreachable { tried } if self.brokers.iter().any(|it| it.contains("://")) => {
                 anyhow!("no broker answered. Give --brokers as HOST:PORT, not as a URL.\nTried {tried}")
             }

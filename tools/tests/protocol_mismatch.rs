@@ -101,10 +101,11 @@ fn the_http_port_or_a_url_as_the_broker_address_is_explained() {
     let broker = Broker::start();
     let http = std::fs::read_to_string(broker.data().join("data/http.addr")).expect("it listens");
     let url = format!("http://{}", broker.address);
-    let use_grpc = format!("use the gRPC port {}\n", broker.address);
+    let use_grpc =
+        format!("is an HTTP port, but this client uses gRPC. Connect to the gRPC port {}\n", broker.address);
     for (address, advice) in [(http.trim(), &*use_grpc), (&url, "not as a URL")] {
         let output = Command::new(env!("CARGO_BIN_EXE_raftline"))
-            .args(["--brokers", address, "--timeout", "1", "topic", "list"])
+            .args(["--brokers", address, "--timeout", "3", "topic", "list"])
             .output()
             .expect("the binary runs");
         let said = String::from_utf8_lossy(&output.stderr);

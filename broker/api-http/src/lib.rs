@@ -105,7 +105,12 @@ async fn serve_connection(
     {
         signposts.warn_at_http(from, &why);
         if caller == ClientProtocol::Grpc {
-            drop(timeout(limits::PROTOCOL_MISMATCH_WAIT, connection.write_all(&go_away(&why))).await);
+            let explain = async {
+                connection.write_all(&go_away(&why)).await?;
+                // Closing first, with unread bytes, would reset the connection and could discard the explanation.
+                tokio::io::copy(&mut connection, &mut tokio::io::sink()).await
+            };
+            drop(timeout(limits::PROTOCOL_MISMATCH_WAIT, explain).await);
         }
         return;
     }

@@ -127,6 +127,7 @@ impl ListenerHints {
         let http = self.http.as_deref().unwrap_or_default();
         match caller {
             ClientProtocol::Grpc => {
+                // The Rust client recognises this text by its beginning.
                 Some(format!("a gRPC client connected to the HTTP port {http}: use the gRPC port {grpc}"))
             }
             ClientProtocol::Kafka if kafka.is_empty() => Some(format!(
