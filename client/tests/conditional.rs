@@ -101,11 +101,14 @@ async fn older_broker_is_named_as_the_cause() {
     let client = mock.client().await;
     mock.shared.state.lock().lacks_conditional_appends = true;
     let error = append(&client.producer(ProducerConfig::default()), 0, &["v"]).await.unwrap_err();
-    assert!(error.outcome() == Outcome::NotStored && error.to_string().contains("upgrade"), "{error}");
+    assert!(
+        error.outcome() == Outcome::NotStored && error.to_string().contains("Upgrade the broker"),
+        "{error}"
+    );
     // The mock has no service for queues either.
     let error = client.queue_consumer("g", ["t"], <_>::default()).await.unwrap_err();
     assert!(
-        error.code() == Some(ErrorCode::InvalidRequest) && error.to_string().contains("upgrade"),
+        error.code() == Some(ErrorCode::InvalidRequest) && error.to_string().contains("Upgrade all brokers"),
         "{error}"
     );
 }

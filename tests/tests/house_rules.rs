@@ -419,12 +419,14 @@ fn public_types_and_functions_are_documented() {
     let mut silent = Vec::new();
     for path in sources().iter().filter(is_library) {
         let text = fs::read_to_string(path).expect("readable");
-        let mut above = "";
+        let (mut above, mut is_in_attribute) = ("", false);
         for line in text.lines().take_while(|line| !line.starts_with("#[cfg(test)]")) {
             if ITEMS.iter().any(|item| line.starts_with(item)) && !above.starts_with("///") {
                 silent.push(format!("{}: {line}", path.display()));
             }
-            above = if line.starts_with("#[") { above } else { line };
+            let is_attribute = is_in_attribute || line.starts_with("#[");
+            is_in_attribute = is_attribute && !line.ends_with(']');
+            above = if is_attribute { above } else { line };
         }
     }
     assert!(silent.is_empty(), "a comment is missing: {silent:#?}");

@@ -30,6 +30,7 @@ pub enum GenerateCommand {
     ConfigReference,
     /// Print a shell completion script.
     Completions {
+        /// The shell to print the script for.
         shell: clap_complete::Shell,
         /// Program to complete.
         #[arg(long, value_enum, default_value = "raftline")]

@@ -62,7 +62,8 @@ fn generated_files_are_current_and_use_existing_metrics() {
         let (made, kept) =
             (Command::new(RAFTLINE).args(["generate", what]).output().unwrap().stdout, read(file));
         assert!(made == kept.as_bytes(), "run: raftline generate {what} > {file}");
-        for found in name.captures_iter(&kept) {
+        // `raftline_peer=debug` names a module in a log filter, not a metric.
+        for found in name.captures_iter(&kept.replace("raftline_peer=debug", "")) {
             assert!(metrics.contains(&format!("| `{}` |", &found[1])), "{file}: {}", &found[0]);
         }
     }

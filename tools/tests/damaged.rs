@@ -105,7 +105,7 @@ fn log_without_its_state_file_is_not_reported_as_intact() {
     );
     damage(&apart);
     let (code, text) = verify(&apart);
-    assert!(code == Some(1) && text.contains("UNKNOWN") && text.contains("shard-N"), "{code:?} {text}");
+    assert!(code == Some(1) && text.contains("UNKNOWN") && text.contains("`state` file"), "{code:?} {text}");
 }
 
 #[test]

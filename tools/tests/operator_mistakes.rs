@@ -28,7 +28,7 @@ fn controller_refuses_to_empty_a_partition_with_a_live_replica() {
         })
     };
     let refusal = || empty_on_node_3().expect_err("the records would be lost").to_string();
-    until_said("leads it", refusal);
+    until_said("because it has a leader", refusal);
     // Without a leader, the one reachable copy still blocks the request.
     three.kill(2);
     three.kill(1);

@@ -56,7 +56,7 @@ fn a_disk_with_an_only_copy_is_replaced_once_the_loss_is_accepted() {
     let refused = until_said("too few replicas of double/", || three.typing(&accept, "accept data loss"));
     assert!(!refused.contains("To continue, type"), "it asks in vain: {refused}");
     until_said("Deleted topic", || three.text(&["topic", "delete", "double"]));
-    until_said("nothing was moved: single/", || three.text(&["cluster", "drain", "3"]));
+    until_said("moved, because too few replicas of single/", || three.text(&["cluster", "drain", "3"]));
     let refused = until_said("only copy of single/", || three.text(&["cluster", "replace", "3"]));
     assert!(refused.contains("cluster replace 3 --accept-loss"), "{refused}");
     until_said("the answer was not `accept data loss`", || three.typing(&accept, "yes"));
@@ -75,7 +75,7 @@ fn a_disk_with_an_only_copy_is_replaced_once_the_loss_is_accepted() {
 fn broker_is_removed_once_others_have_its_replicas() {
     let mut three = ThreeBrokers::start(2);
     let stuck = three.text(&["cluster", "remove", "2"]);
-    assert!(stuck.contains("nothing was moved") && stuck.contains("t/0"), "{stuck}");
+    assert!(stuck.contains("Nothing was moved") && stuck.contains("t/0"), "{stuck}");
     assert!(
         three.text(&["cluster", "voters", "2"]).contains("an odd number"),
         "two decide no better than one"
@@ -252,7 +252,7 @@ fn broker_without_its_votes_is_readmitted_while_another_is_down() {
     [4, 1].into_iter().for_each(|node| three.kill(node));
     std::fs::remove_dir_all(three.data_dir(1).join("shard-0")).expect("removed");
     three.start_one(1, &[]);
-    until_said("Each replica votes in elections again", || three.log(1));
+    until_said("replicas vote in leader elections again", || three.log(1));
     three.join(4, 2);
     three.until_healthy();
     assert_eq!(three.numbers(), [1, 2]);
@@ -285,7 +285,7 @@ fn partition_whose_replicas_all_lost_their_votes_is_recovered_without_loss() {
         std::fs::remove_dir_all(three.data_dir(node).join("shard-1")).expect("removed");
         three.start_one(node, &shards);
     }
-    (1..=3).for_each(|node| drop(until_said("Each replica votes in elections again", || three.log(node))));
+    (1..=3).for_each(|node| drop(until_said("replicas vote in leader elections again", || three.log(node))));
     three.until_named(&["t/0 has no leader"], &["t/0"]);
     until_said("recovered: 1 of 1", || three.typing(&["partition", "recover", "t/0"], "accept data loss"));
     three.until_healthy();

@@ -299,7 +299,7 @@ fn original_replica_that_lost_its_log_does_not_lead_alone() {
     std::fs::remove_file(cluster.data_dir(founder).join("shard-0/floors")).expect("removed");
     std::fs::remove_dir_all(cluster.data_dir(founder).join("groups/2")).expect("removed");
     cluster.start_one(founder, &[]);
-    until_said("Each replica votes in elections again", || cluster.log(founder));
+    until_said("replicas vote in leader elections again", || cluster.log(founder));
     cluster.until_named(&["one/0 has no leader"], &["one/0"]);
     until_said("recovered: 1 of 1", || {
         cluster.typing(&["partition", "recover", "one/0"], "accept data loss")
@@ -320,7 +320,7 @@ fn stale_copy_is_not_elected_by_a_replica_that_lost_its_log() {
     std::fs::remove_file(cluster.data_dir(1).join("shard-0/floors")).expect("removed");
     std::fs::remove_dir_all(cluster.data_dir(1).join("groups/1")).expect("removed");
     [2, 1].into_iter().for_each(|node| cluster.start_one(node, &[]));
-    until_said("Each replica votes in elections again", || cluster.log(1));
+    until_said("replicas vote in leader elections again", || cluster.log(1));
     let written = cluster.typing(&["--timeout", "3", "produce", "t"], "3");
     assert!(written.contains("no acknowledgement"), "{written}");
     until_said("the copy on broker 2 will be kept (offsets 0 up to", || {

@@ -68,7 +68,7 @@ fn trace_produce_asks_on_a_terminal_and_only_warns_in_a_script() {
     let count = || broker.text(&["consume", "t", "--until-end"], b"").lines().count();
 
     let (code, screen) = on_terminal(&broker, "trace produce t", "\n");
-    assert!(screen.contains("writes a real record to t") && screen.contains("[y/N]"), "{screen}");
+    assert!(screen.contains("write a real record to t") && screen.contains("[y/N]"), "{screen}");
     assert_eq!((code, count()), (Some(1), 0));
 
     for (flags, typed) in [("", "y\n"), ("--yes", ""), ("> /dev/null", ""), ("-o json", "")] {

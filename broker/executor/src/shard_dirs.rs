@@ -284,7 +284,7 @@ mod tests {
         assert!(error.to_string().contains("shard-0/floors is missing"), "{error}");
         std::fs::write(shard.join("floors"), floors).expect("it can be written");
         let error = check(CopyPolicy::Refused).expect_err("it may be an older one");
-        assert!(error.to_string().contains("shard-0/floors is a copy"), "{error}");
+        assert!(error.to_string().contains("shard-0/floors was replaced by a copy"), "{error}");
         assert!(check(CopyPolicy::Adopted).is_ok());
         std::fs::write(shard.join("state"), old).expect("it can be written");
         let error = check(CopyPolicy::Adopted).expect_err("votes are missing");

@@ -504,7 +504,7 @@ async fn protocol_violations_close_only_the_offending_connection() {
 
     let verdict = Caller::call(&addresses, Frame::Batch(batch(None))).await.verdict().await;
     assert!(
-        matches!(&verdict, Verdict::Refusal(refusal) if refusal.message.contains("hello")),
+        matches!(&verdict, Verdict::Refusal(refusal) if refusal.message.contains("did not identify itself")),
         "{verdict:?}"
     );
 

@@ -476,7 +476,10 @@ fn record_from_an_older_generation_is_rejected() {
     // Simulate a lost write of the last vote, with the sector still holding record 2 of the previous file.
     disk.damage(&dir().join("state"), 128, &old[128..192]).unwrap();
     let error = StateFile::open(disk.kill(), &dir(), SHARD).err().expect("a vote is gone");
-    assert!(error.to_string().contains("another revision of the file (1 instead of "), "{error}");
+    assert!(
+        matches!(error, StateError::Damaged { at: 128, reason: SlotError::Generation { found: 1, .. }, .. }),
+        "{error:?}"
+    );
 }
 
 #[test]

@@ -18,7 +18,7 @@ fn full_disk_rejects_the_write_and_leaves_the_log_intact() {
     }
     let error = log.write().unwrap_err();
     assert_eq!((error.last, error.source.kind()), (id(1, 100), ErrorKind::StorageFull));
-    assert!(error.to_string().contains("ends at entry 100 of term 1"), "{error}");
+    assert!(error.to_string().contains("0000000000000001.segment: no space left"), "{error}");
     assert_eq!((log.last(), contents(&log)), (id(1, 100), entries.clone()));
     assert!(log.begin_sync().is_none(), "nothing changed");
 

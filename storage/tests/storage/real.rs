@@ -112,7 +112,7 @@ fn reading_a_shortened_file_is_an_error() {
     std::fs::OpenOptions::new().write(true).open(&file).unwrap().set_len(4096).unwrap();
     let error = log.read_entries(Index(50), Index(60), 1).unwrap_err();
     assert!(matches!(error, ReadError::Unreadable { .. }), "{error}");
-    assert!(error.is_damage() && error.to_string().contains("4096 bytes long"), "{error}");
+    assert!(error.is_damage() && error.to_string().contains("has only 4096 bytes"), "{error}");
     assert!(log.replay(Index(1)).any(|next| next.is_err()));
     std::fs::remove_file(&file).unwrap();
     log.close_idle();

@@ -89,7 +89,7 @@ async fn a_partly_restored_directory_is_rejected() {
         std::fs::remove_dir_all(part).expect("it is there");
         copy(backup, part);
     }
-    assert_start_fails(&mut cluster, node, &["shard-0/floors is a copy", "--adopt-copy"]).await;
+    assert_start_fails(&mut cluster, node, &["shard-0/floors was replaced by a copy", "--adopt-copy"]).await;
 }
 
 /// Copying a backup over existing files keeps their inodes and creation times. The broker therefore cannot recognise
