@@ -105,16 +105,13 @@ impl Controller {
         let (records, reply) = plan(situation(image, context), command)?;
         // Reject records that cannot be encoded before proposing them: an unreadable entry would stop every replica.
         encode_metadata(&records).map_err(|error| {
-            let (what, asked, max) = match error {
-                PayloadError::TooLong { what, found, max } => {
-                    (alloc::format!("length of the {what} in bytes"), found, max)
-                }
-                PayloadError::Limit { what, found, max } => (alloc::format!("number of {what}"), found, max),
-                _ => (
-                    "number of metadata changes in the request".into(),
-                    records.len() as u64,
-                    METADATA_RECORDS_MAX as u64,
-                ),
+            let (what, asked, max) = if let PayloadError::TooLong { what, found, max } = error {
+                (alloc::format!("length of the {what} in bytes"), found, max)
+            } else if let PayloadError::Limit { what, found, max } = error {
+                (alloc::format!("number of {what}"), found, max)
+            } else {
+                let what = "number of metadata changes in the request".into();
+                (what, records.len() as u64, METADATA_RECORDS_MAX as u64)
             };
             ControllerError::LimitExceeded { what, asked, max, advice: "Reduce it and try again" }
         })?;
