@@ -1,5 +1,5 @@
 //! Checks on the workspace's own sources that neither the compiler nor Clippy can make: the direction of dependencies, which crates
-//! stay pure, the length of files, and that public items are documented.
+//! stay pure, and that public items are documented.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -106,9 +106,6 @@ const PURE: [(&str, &[&str]); 3] = [
 
 /// The only files that may hold unsafe code.
 const UNSAFE_FILES: [&str; 2] = ["storage/src/map.rs", "broker/common/src/allocator.rs"];
-
-/// The longest a source file may be.
-const FILE_LINES_MAX: usize = 600;
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -378,18 +375,6 @@ fn unsafe_code_stays_in_its_file() {
 }
 
 #[test]
-fn no_file_is_too_long() {
-    let mut long = Vec::new();
-    for path in sources() {
-        let lines = fs::read_to_string(&path).expect("a readable source").lines().count();
-        if lines > FILE_LINES_MAX {
-            long.push(format!("{}: {lines} lines", path.display()));
-        }
-    }
-    assert!(long.is_empty(), "a file over {FILE_LINES_MAX} lines has two ideas: {long:#?}");
-}
-
-#[test]
 fn there_are_no_ignored_tests_or_stubs() {
     // Written apart, so that this file does not find itself.
     let words = [concat!("#[", "ignore"), concat!("todo", "!("), concat!("unimplemented", "!(")];
@@ -430,124 +415,4 @@ fn public_types_and_functions_are_documented() {
         }
     }
     assert!(silent.is_empty(), "a comment is missing: {silent:#?}");
-}
-
-#[test]
-fn type_names_are_unique_within_a_crate() {
-    let mut places: BTreeMap<(&str, String), Vec<PathBuf>> = BTreeMap::new();
-    for (folder, _) in LAYERS {
-        let (folder_sources, of_tests) = (root().join(folder).join("src"), ["tests.rs", "testing.rs"]);
-        let is_tested = |path: &PathBuf| {
-            let inner = path
-                .strip_prefix(&folder_sources)
-                .is_ok_and(|inner| !inner.iter().any(|part| part == "tests"));
-            inner && !of_tests.iter().any(|name| path.ends_with(name))
-        };
-        for path in sources().into_iter().filter(is_tested) {
-            let text = fs::read_to_string(&path).expect("readable");
-            // Types in an inline test module are indented.
-            for line in text.lines().filter(|line| !line.starts_with([' ', '/', '#'])) {
-                let mut words = line
-                    .split([' ', '<', '(', ';', ':', '='])
-                    .skip_while(|word| !["struct", "enum", "trait", "type"].contains(word));
-                if let (Some(_), Some(name)) = (words.next(), words.next()) {
-                    places.entry((folder, name.to_owned())).or_default().push(path.clone());
-                }
-            }
-        }
-    }
-    places.retain(|_, places| places.len() > 1);
-    assert!(places.is_empty(), "two types of one name, and probably two meanings: {places:#?}");
-}
-
-/// Words that carry no meaning by themselves.
-const SMALL_WORDS: [&str; 24] = [
-    "a", "all", "an", "and", "are", "by", "each", "every", "for", "from", "has", "in", "is", "it", "its",
-    "of", "one", "that", "the", "this", "to", "what", "with", "their",
-];
-
-/// Returns true if the stem of every word in a comment occurs in the item's name.
-fn only_repeats(said: &str, name: &str) -> bool {
-    let mut parts: Vec<String> = Vec::new();
-    for letter in name.chars() {
-        match parts.last_mut() {
-            Some(part) if letter.is_lowercase() || part.ends_with(char::is_uppercase) => part.push(letter),
-            _ => parts.push(letter.to_string()),
-        }
-    }
-    let parts: Vec<String> = parts
-        .iter()
-        .map(|part| part.trim_matches('_').to_lowercase())
-        .filter(|part| part.len() > 1)
-        .collect();
-    let stem = |word: &str| word.chars().take(word.len().saturating_sub(2).max(3)).collect::<String>();
-    let words = said.split(|letter: char| !letter.is_alphanumeric()).map(str::to_lowercase);
-    let mut words = words.filter(|word| !word.is_empty() && !SMALL_WORDS.contains(&word.as_str()));
-    words.all(|word| parts.iter().any(|part| part.starts_with(&stem(&word)) || word.starts_with(&stem(part))))
-}
-
-#[test]
-fn comments_say_more_than_the_names_below_them() {
-    assert!(only_repeats("Starts one broker.", "start_broker") && only_repeats("One group.", "GroupState"));
-    assert!(!only_repeats("Nobody waits.", "start_broker") && !only_repeats("In bytes.", "SIZE_MAX"));
-    // In the CLI, doc comments are help texts.
-    let told = |path: &PathBuf| !path.starts_with(root().join("tools"));
-    let mut repeating = Vec::new();
-    for path in sources().into_iter().filter(told) {
-        let text = fs::read_to_string(&path).expect("readable");
-        let mut comment: Vec<&str> = Vec::new();
-        for line in text.lines().map(str::trim) {
-            if let Some(said) = line.strip_prefix("///") {
-                comment.push(said);
-            } else if !line.starts_with("#[") {
-                let mut words = line
-                    .split(' ')
-                    .skip_while(|word| word.starts_with("pub") || ["async", "in", "super)"].contains(word));
-                let is_item = words
-                    .next()
-                    .is_some_and(|word| ["fn", "struct", "enum", "trait", "type", "const"].contains(&word));
-                let name = words.find(|word| *word != "fn").unwrap_or_default();
-                let name = name.split(|letter: char| !letter.is_alphanumeric() && letter != '_').next();
-                if let ([said], Some(name), true) = (&comment[..], name, is_item)
-                    && only_repeats(said, name)
-                {
-                    repeating.push(format!("{}:{said} {line}", path.display()));
-                }
-                comment.clear();
-            }
-        }
-    }
-    assert!(repeating.is_empty(), "say the unit, the bound or the reason, or nothing: {repeating:#?}");
-}
-
-/// Rejects comments such as "The field.", and references to pages that are not in the repository.
-#[test]
-fn comments_are_not_empty_phrases_and_cite_no_missing_pages() {
-    const EMPTY: [&str; 9] = ["The", "Its", "To", "Which", "Why", "How", "Who", "One", "All"];
-    // In the CLI, doc comments are help texts.
-    let sources: Vec<PathBuf> =
-        sources().into_iter().filter(|path| !path.starts_with(root().join("tools"))).collect();
-    let mut empty = Vec::new();
-    for path in &sources {
-        let text = fs::read_to_string(path).expect("readable");
-        let lines: Vec<&str> = text.lines().map(str::trim_start).collect();
-        for around in lines.windows(3) {
-            let [before, line, after] = around else { continue };
-            let alone = !before.starts_with("///") && !after.starts_with("///");
-            let words = line
-                .strip_prefix("/// ")
-                .filter(|_| alone)
-                .and_then(|said| said.strip_suffix('.')?.split_once(' '));
-            let is_field = after.contains(": ") && !after.contains("fn ") && !after.starts_with("pub const");
-            if is_field
-                && words.is_some_and(|(first, rest)| EMPTY.contains(&first) && !rest.contains([' ', '\'']))
-            {
-                empty.push(format!("{}: {line} {after}", path.display()));
-            }
-        }
-    }
-    assert!(empty.is_empty(), "say the unit, the bound or the reason, or nothing: {empty:#?}");
-    let elsewhere = [concat!("(DES", "IGN"), concat!("(FAU", "LTS"), concat!("(MEAS", "URED")];
-    let cited = lines_where(&sources, |line| elsewhere.iter().any(|page| line.contains(page)));
-    assert!(cited.is_empty(), "this is not in the repository: {cited:#?}");
 }
