@@ -5,10 +5,12 @@
 
 use bytes::Bytes;
 use criterion::{BenchmarkId, Criterion, criterion_group, criterion_main};
-use raftline_machines::consumer_groups::Groups;
-use raftline_machines::consumer_groups::limits::GroupsConfig;
-use raftline_machines::consumer_groups::record::{GroupRecord, OffsetValue};
-use raftline_machines::consumer_groups::types::{GroupRequest, GroupResponse, OffsetFetch, TopicPartition};
+use raftline_coordinators::consumer_groups::Groups;
+use raftline_coordinators::consumer_groups::limits::GroupsConfig;
+use raftline_coordinators::consumer_groups::record::{GroupRecord, OffsetValue};
+use raftline_coordinators::consumer_groups::types::{
+    GroupRequest, GroupResponse, OffsetFetch, TopicPartition,
+};
 use raftline_machines::machine::{Machine, Output, State};
 use raftline_proto::batch::{BatchView, Builder, Codec};
 use raftline_proto::ids::Term;

@@ -10,7 +10,7 @@ use raftline_tests::mutations;
 use toml::Table;
 
 /// Each crate's folder and layer. A crate may depend only on crates of lower layers.
-const LAYERS: [(&str, u8); 27] = [
+const LAYERS: [(&str, u8); 29] = [
     ("proto/model", 0),
     ("broker/schemas", 0),
     ("proto", 1),
@@ -23,29 +23,34 @@ const LAYERS: [(&str, u8); 27] = [
     ("client", 3),
     ("broker/machines", 4),
     ("broker/identity", 4),
-    ("broker/config", 5),
-    ("broker/executor", 5),
-    ("broker/engine", 6),
-    ("tests/sim", 6),
-    ("broker/peer", 7),
-    ("broker/services", 8),
-    ("broker/listener", 9),
-    ("broker/api-grpc", 10),
-    ("broker/api-http", 10),
-    ("broker/api-kafka", 10),
-    ("broker/api-redis", 10),
-    ("broker/node", 11),
-    ("tools", 12),
-    ("tests", 13),
-    ("benches", 13),
+    ("broker/coordinators", 5),
+    ("broker/config", 6),
+    ("broker/executor", 6),
+    ("broker/engine", 7),
+    ("broker/peer", 8),
+    // Above the engine, so that a change to a table does not rebuild the engine.
+    ("broker/tables", 8),
+    ("tests/sim", 9),
+    ("broker/services", 9),
+    ("broker/listener", 10),
+    ("broker/api-grpc", 11),
+    ("broker/api-http", 11),
+    ("broker/api-kafka", 11),
+    ("broker/api-redis", 11),
+    ("broker/node", 12),
+    ("tools", 13),
+    ("tests", 14),
+    ("benches", 14),
 ];
 
 /// Crates that may depend only on the listed workspace crates, although their layer would allow more.
-const RESTRICTED: [(&str, &[&str]); 4] = [
+const RESTRICTED: [(&str, &[&str]); 6] = [
     ("proto/security", &["raftline-proto"]),
     ("client", &["raftline-proto", "raftline-security"]),
     ("broker/shard", &["raftline-proto", "raftline-raft"]),
     ("broker/machines", &["raftline-proto", "raftline-shard"]),
+    ("broker/coordinators", &["raftline-proto", "raftline-shard", "raftline-machines"]),
+    ("broker/tables", &["raftline-proto", "raftline-shard", "raftline-machines"]),
 ];
 
 /// The layering of the top-level modules within one crate.
@@ -57,7 +62,7 @@ struct ModuleLayers {
     shared: &'static [&'static str],
 }
 
-const MODULE_LAYERS: [ModuleLayers; 2] = [
+const MODULE_LAYERS: [ModuleLayers; 4] = [
     ModuleLayers {
         sources: "broker/shard/src",
         layers: &[
@@ -84,24 +89,28 @@ const MODULE_LAYERS: [ModuleLayers; 2] = [
     },
     ModuleLayers {
         sources: "broker/machines/src",
-        layers: &[
-            ("machine", &[]),
-            ("runtime", &["machine"]),
-            ("consumer_groups", &["machine"]),
-            ("shares", &["machine"]),
-            ("tables", &["machine"]),
-            ("redis", &["machine", "tables"]),
-            ("transactions", &["machine"]),
-        ],
-        shared: &["fields", "limits"],
+        layers: &[("machine", &[]), ("runtime", &["machine"])],
+        shared: &["limits"],
+    },
+    ModuleLayers {
+        sources: "broker/coordinators/src",
+        layers: &[("consumer_groups", &[]), ("shares", &[]), ("transactions", &[])],
+        shared: &["fields"],
+    },
+    ModuleLayers {
+        sources: "broker/tables/src",
+        layers: &[("tables", &[]), ("redis", &["tables"])],
+        shared: &[],
     },
 ];
 
 /// Pure crates, with the only outside dependencies that they may have. Neither they nor these use the standard library.
-const PURE: [(&str, &[&str]); 3] = [
+const PURE: [(&str, &[&str]); 5] = [
     ("raft", &[]),
     ("broker/shard", &["rpds"]),
-    ("broker/machines", &["bytes", "regex-automata", "regex-syntax"]),
+    ("broker/machines", &["bytes"]),
+    ("broker/coordinators", &["bytes", "regex-automata", "regex-syntax"]),
+    ("broker/tables", &["bytes"]),
 ];
 
 /// The only files that may hold unsafe code.

@@ -1,7 +1,7 @@
 //! Converts the broker's typed errors into gRPC errors: a code for programs, and a message that gives the outcome, the
 //! cause and the next step.
 
-use raftline_machines::transactions::types::TransactionError;
+use raftline_coordinators::transactions::types::TransactionError;
 use raftline_proto::api::{self, Error, ErrorCode};
 use raftline_proto::batch::BatchError;
 use raftline_proto::ids::NodeId;

@@ -3,7 +3,7 @@
 
 use crate::limits::ENDS_MAX;
 use crate::{ReplyStream, machine_calls};
-use raftline_machines::consumer_groups::types::{GroupError, ListGroups};
+use raftline_coordinators::consumer_groups::types::{GroupError, ListGroups};
 use raftline_peer::{controller_requests, forwarding, group_requests};
 use raftline_proto::ids::{GroupId, Index, NodeId};
 use raftline_proto::peer::forwarding_server::Forwarding;

@@ -2,8 +2,8 @@
 
 use crate::errors::{self, PartitionName, display_name};
 use crate::{find_group, transactions};
-use raftline_machines::transactions::record::{Participant, TransactionState};
-use raftline_machines::transactions::types::{TransactionError, TransactionListing};
+use raftline_coordinators::transactions::record::{Participant, TransactionState};
+use raftline_coordinators::transactions::types::{TransactionError, TransactionListing};
 use raftline_proto::access::Operation::Describe;
 use raftline_proto::access::Resource;
 use raftline_proto::api::{

@@ -2,8 +2,8 @@
 
 use crate::errors::{self, display_name};
 use crate::groups;
-use raftline_machines::consumer_groups::types::{Answer, GroupError, OffsetCommit};
-use raftline_machines::transactions::types::{Operation, TransactionError};
+use raftline_coordinators::consumer_groups::types::{Answer, GroupError, OffsetCommit};
+use raftline_coordinators::transactions::types::{Operation, TransactionError};
 use raftline_proto::api::{
     CommitOffsetsReply, CommitTransactionOffsetsRequest, EndTransactionRequest, Error, ErrorCode,
     InitTransactionsRequest, ProducerIdentity, TransactionReply,

@@ -4,6 +4,10 @@ use super::call::Call;
 use super::errors::OK;
 use super::groups::{ask_audited, owned, unexpected};
 use super::listener::{ListenerState, text};
+use raftline_coordinators::consumer_groups::types::{
+    CommitOffset, FetchedOffset, GroupError, GroupRequest, GroupResponse, OffsetCommit, OffsetDelete,
+    OffsetFetch, TopicPartition,
+};
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::kafka_protocol::messages::offset_commit_response::{
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
@@ -18,10 +22,6 @@ use raftline_kafka::kafka_protocol::messages::offset_fetch_response::{
 use raftline_kafka::kafka_protocol::messages::{
     OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse, OffsetFetchRequest,
     OffsetFetchResponse, TopicName,
-};
-use raftline_machines::consumer_groups::types::{
-    CommitOffset, FetchedOffset, GroupError, GroupRequest, GroupResponse, OffsetCommit, OffsetDelete,
-    OffsetFetch, TopicPartition,
 };
 use raftline_proto::access::Operation;
 use std::collections::{BTreeSet, VecDeque};

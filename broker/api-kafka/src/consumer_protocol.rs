@@ -5,15 +5,15 @@ use super::call::Call;
 use super::groups::{owned, unexpected};
 use super::listener::{ListenerState, text};
 use super::metadata;
+use raftline_coordinators::consumer_groups::record::Assignment;
+use raftline_coordinators::consumer_groups::types::{
+    ConsumerDescription, ConsumerHeartbeat, ConsumerHeartbeatAnswer, GroupError, GroupRequest, GroupResponse,
+};
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::kafka_protocol::messages::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, ConsumerGroupHeartbeatRequest,
     ConsumerGroupHeartbeatResponse, TopicName, consumer_group_describe_response as described,
     consumer_group_heartbeat_request as asked, consumer_group_heartbeat_response as told,
-};
-use raftline_machines::consumer_groups::record::Assignment;
-use raftline_machines::consumer_groups::types::{
-    ConsumerDescription, ConsumerHeartbeat, ConsumerHeartbeatAnswer, GroupError, GroupRequest, GroupResponse,
 };
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::ids::TopicId;

@@ -7,6 +7,10 @@ use super::listener::{ListenerState, text};
 use super::metadata;
 use super::{share_groups, transactions};
 use bytes::Bytes;
+use raftline_coordinators::consumer_groups::types::{
+    ClassicDescription, ClassicMemberDescription, GroupError, GroupProtocol, GroupRequest, GroupResponse,
+    GroupType, Heartbeat, JoinGroup, Joined, LeaveGroup, LeavingMember, ListGroups, MemberIdRule, SyncGroup,
+};
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::kafka_protocol::messages::describe_groups_response::{
     DescribedGroup, DescribedGroupMember,
@@ -23,10 +27,6 @@ use raftline_kafka::kafka_protocol::messages::{
 };
 use raftline_kafka::kafka_protocol::protocol::StrBytes;
 use raftline_kafka::leader::NodeEndpoint;
-use raftline_machines::consumer_groups::types::{
-    ClassicDescription, ClassicMemberDescription, GroupError, GroupProtocol, GroupRequest, GroupResponse,
-    GroupType, Heartbeat, JoinGroup, Joined, LeaveGroup, LeavingMember, ListGroups, MemberIdRule, SyncGroup,
-};
 use raftline_proto::access::{Operation, Resource};
 use raftline_services::audit::{self, changes};
 use raftline_shard::controller::internal_topics;

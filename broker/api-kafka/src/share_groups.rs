@@ -7,6 +7,7 @@ use super::groups::owned;
 use super::listener::{ListenerState, text};
 use super::metadata;
 use super::share_fetch::share_error;
+use raftline_coordinators::consumer_groups::types::ListGroups;
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::kafka_protocol::messages::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, DeleteShareGroupOffsetsRequest,
@@ -20,7 +21,6 @@ use raftline_kafka::shares::ShareError;
 use raftline_kafka::shares::offsets::{
     self, GroupOffsets, PartitionOffset, RequestedGroup, ShareOffsetsRequest, TopicOffsets,
 };
-use raftline_machines::consumer_groups::types::ListGroups;
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::ids::Offset;
 use raftline_proto::shares::description::DescribedMember;

@@ -4,11 +4,11 @@
 use super::fetch_sessions::ConnectionId;
 use crate::limits::{SHARE_SESSION_PARTITIONS_MAX, SHARE_SESSIONS_MAX};
 use parking_lot::Mutex;
+use raftline_coordinators::shares::limits::NAME_BYTES_MAX;
 use raftline_kafka::api::Api;
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::shares::{ShareError, ShareRequest};
 use raftline_kafka::uuid::Uuid;
-use raftline_machines::shares::limits::NAME_BYTES_MAX;
 use raftline_services::shares::{ShareGroups, ShareSession};
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;

@@ -7,6 +7,8 @@ use super::listener::{ListenerState, text};
 use super::metadata;
 use super::transactions::{code, producer, wire};
 use crate::limits::ID_PATTERN_BYTES_MAX;
+use raftline_coordinators::transactions::record::{Participant, Transaction, TransactionState};
+use raftline_coordinators::transactions::types::TransactionListing;
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::kafka_protocol::messages as m;
 use raftline_kafka::kafka_protocol::messages::describe_producers_response::{
@@ -16,8 +18,6 @@ use raftline_kafka::kafka_protocol::messages::describe_transactions_response::{
     self as described, TopicData,
 };
 use raftline_kafka::transactions::{described_producers, written_markers};
-use raftline_machines::transactions::record::{Participant, Transaction, TransactionState};
-use raftline_machines::transactions::types::TransactionListing;
 use raftline_proto::access::Operation::{Describe, Read};
 use raftline_proto::access::Resource;
 use raftline_proto::time::Timestamp;

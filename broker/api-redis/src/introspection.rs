@@ -4,12 +4,12 @@ use crate::limits::{INFO_WAIT, REDIS_VERSION};
 use crate::local_commands::{LOCAL_COMMANDS, shown, subcommand, unknown_subcommand};
 use crate::session::{Refusal, Session};
 use futures_util::future::join_all;
-use raftline_machines::redis::commands::{self, Access, COMMANDS, KeySpec, WATCH, matches};
-use raftline_machines::redis::limits::{PATTERN_BYTES_MAX, STRING_BYTES_MAX};
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::redis::Usage;
 use raftline_proto::resp::reply::ReplyWriter;
 use raftline_shard::topic_configs::tables::quota_bytes;
+use raftline_tables::redis::commands::{self, Access, COMMANDS, KeySpec, WATCH, matches};
+use raftline_tables::redis::limits::{PATTERN_BYTES_MAX, STRING_BYTES_MAX};
 use std::fmt::Write;
 use std::sync::atomic::Ordering;
 

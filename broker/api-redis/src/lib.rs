@@ -3,7 +3,7 @@
 //!
 //! In reading order: this file (the listener), `connection` and `output` (the socket), `session` (a connection's
 //! pipeline), `transaction`, `local_commands` (the table of the commands that need no region), `login`, `introspection`
-//! and `cluster`. The data commands are in `raftline_machines::redis::commands`.
+//! and `cluster`. The data commands are in `raftline_tables::redis::commands`.
 
 mod cluster;
 mod connection;

@@ -5,11 +5,11 @@ use crate::output::Closed;
 use crate::session::{Refusal, Session, wrong_arity};
 use crate::transaction::TransactionState;
 use crate::{cluster, introspection};
-use raftline_machines::redis::commands::has_arity;
-use raftline_machines::redis::fixed_reply;
 use raftline_proto::resp::parse_integer;
 use raftline_proto::resp::reply::{Protocol, ReplyWriter};
 use raftline_services::tables::pipeline::Route;
+use raftline_tables::redis::commands::has_arity;
+use raftline_tables::redis::fixed_reply;
 use std::borrow::Cow;
 use std::sync::Arc;
 

@@ -8,7 +8,6 @@ use crate::output::{Closed, ReplyQueue};
 use crate::transaction::TransactionState;
 use bytes::Bytes;
 use raftline_listener::client_identity::ClientIdentity;
-use raftline_machines::redis::commands::{self, Access, CommandSpec};
 use raftline_proto::access::{Operation, QuotaKind, Resource};
 use raftline_proto::metadata::PartitionRecord;
 use raftline_services::admission::logins::Login;
@@ -18,6 +17,7 @@ use raftline_services::request::{RequestContext, Work};
 use raftline_services::tables::OpenError;
 use raftline_services::tables::pipeline::{CROSS_SLOT, Pipeline, RedisTable, Route};
 use raftline_shard::topic_configs::tables::TableKind;
+use raftline_tables::redis::commands::{self, Access, CommandSpec};
 use std::sync::Arc;
 
 /// One client's login, settings and unanswered commands.

@@ -2,11 +2,11 @@
 
 use crate::output::Closed;
 use crate::session::{Refusal, Session};
-use raftline_machines::redis::commands::{Access, WATCH};
-use raftline_machines::redis::{TRANSACTION_END, transaction_start};
 use raftline_proto::resp::reply::{RedisReply, decode_replies};
 use raftline_proto::resp::request::COMMAND_BYTES_MAX;
 use raftline_services::tables::pipeline::{CROSS_SLOT, Route};
+use raftline_tables::redis::commands::{Access, WATCH};
+use raftline_tables::redis::{TRANSACTION_END, transaction_start};
 
 /// A connection's watched keys and queued commands.
 #[derive(Default)]

@@ -2,10 +2,10 @@
 
 use super::{ConfigError, Reader};
 use crate::security::AclMode;
-use raftline_machines::consumer_groups::limits::{
+use raftline_coordinators::consumer_groups::limits::{
     GroupsConfig, MEMBERS_MAX, MigrationPolicy, OFFSET_METADATA_BYTES_MAX,
 };
-use raftline_machines::transactions::limits::TransactionsConfig;
+use raftline_coordinators::transactions::limits::TransactionsConfig;
 use raftline_proto::limits::BATCH_BYTES_MAX;
 use std::time::Duration;
 

@@ -18,9 +18,9 @@ mod tests;
 pub mod units;
 
 use crate::security::SecurityConfig;
+use raftline_coordinators::consumer_groups::limits::GroupsConfig;
+use raftline_coordinators::transactions::limits::TransactionsConfig;
 use raftline_identity::CopyPolicy;
-use raftline_machines::consumer_groups::limits::GroupsConfig;
-use raftline_machines::transactions::limits::TransactionsConfig;
 use raftline_proto::ids::NodeId;
 use raftline_proto::limits::{PARTITIONS_MAX, REPLICAS_MAX, VOTERS_MAX};
 use std::collections::BTreeMap;

@@ -3,7 +3,7 @@
 
 use crate::limits::{SHARE_SCAN_BYTES_MAX, SHARE_SCAN_RECORDS_MAX};
 use bytes::Bytes;
-use raftline_machines::shares::queue::{Batch, DeadLetter, QueueRead, ReadTarget, RecordInfo};
+use raftline_coordinators::shares::queue::{Batch, DeadLetter, QueueRead, ReadTarget, RecordInfo};
 use raftline_proto::batch::compact::{Left, rewritten};
 use raftline_proto::batch::{self, BatchHeader, BatchView, Builder, Codec, Header, Record};
 use raftline_proto::shares::Cause;

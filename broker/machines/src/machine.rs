@@ -285,3 +285,11 @@ pub enum Expiry {
     /// clock that is days ahead would make everything expire.
     Paused,
 }
+
+/// Explains why a state machine cannot load its log, and what the operator can do.
+pub fn unreadable(detail: impl core::fmt::Display) -> alloc::string::String {
+    alloc::format!(
+        "its stored data is corrupt or comes from a newer Raftline. If other brokers run a newer version, \
+         upgrade this one. Otherwise report this with `raftline debug bundle`. Detail: {detail}"
+    )
+}

@@ -5,11 +5,11 @@ use super::{controller_requests, group_requests};
 use crate::limits;
 use crate::machine_stream::{self, MachineStream};
 use raftline_config::security::PeerConnector;
-use raftline_engine::threads::controller::Refused;
-use raftline_executor::readmission::ReplicaTerms;
-use raftline_machines::consumer_groups::types::{
+use raftline_coordinators::consumer_groups::types::{
     Answer, GroupError, GroupListing, GroupRequest, GroupType, ListGroups,
 };
+use raftline_engine::threads::controller::Refused;
+use raftline_executor::readmission::ReplicaTerms;
 use raftline_proto::api::ListConsumerGroupsRequest;
 use raftline_proto::api::broker_client::BrokerClient;
 use raftline_proto::ids::{EntryId, GroupId, Index, Membership, NodeId, Offset, Term};

@@ -1,7 +1,7 @@
 //! Converts forwarded consumer group requests and their responses to and from protobuf.
 
-use raftline_machines::consumer_groups::record::Assignment;
-use raftline_machines::consumer_groups::types::{
+use raftline_coordinators::consumer_groups::record::Assignment;
+use raftline_coordinators::consumer_groups::types::{
     Answer, ClassicDescription, ClassicMemberDescription, CommitOffset, ConsumerDescription,
     ConsumerHeartbeat, ConsumerHeartbeatAnswer, ConsumerMemberDescription, FetchedOffset, GroupError,
     GroupListing, GroupRequest, GroupResponse, GroupType, OffsetCommit, OffsetDelete, OffsetFetch,

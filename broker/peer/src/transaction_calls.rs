@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 use prost::Message;
-use raftline_machines::machine::{CallRequest, MarkerWrite};
-use raftline_machines::transactions::record::{Participant, Transaction, TransactionState};
-use raftline_machines::transactions::types::{
+use raftline_coordinators::transactions::record::{Participant, Transaction, TransactionState};
+use raftline_coordinators::transactions::types::{
     Operation, TransactionAnswer, TransactionError, TransactionListing, TransactionRequest,
     TransactionResponse,
 };
+use raftline_machines::machine::{CallRequest, MarkerWrite};
 use raftline_proto::ids::{GroupId, ProducerId};
 use raftline_proto::peer as pb;
 use raftline_proto::peer::transaction_call::{self as call, Operation as Wire};

@@ -11,12 +11,12 @@ mod tests;
 use super::machines::threads::MachineThreads;
 use super::machines::{EngineHandles, MachineKind, Machines, NotSubmitted};
 use commit_counts::Commits;
-use raftline_engine::view::NodeView;
-use raftline_machines::consumer_groups::limits::GroupsConfig;
-use raftline_machines::consumer_groups::types::{
+use raftline_coordinators::consumer_groups::limits::GroupsConfig;
+use raftline_coordinators::consumer_groups::types::{
     Answer, GroupError, GroupRequest, GroupResponse, ListGroups,
 };
-use raftline_machines::consumer_groups::{Groups, coordinator_partition};
+use raftline_coordinators::consumer_groups::{Groups, coordinator_partition};
+use raftline_engine::view::NodeView;
 use raftline_machines::machine::Freshness;
 use raftline_peer::forwarding::CoordinatedGroups;
 use raftline_proto::ids::{GroupId, NodeId};

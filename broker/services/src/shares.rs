@@ -12,7 +12,7 @@ mod queues;
 mod session;
 
 pub use groups::{PartitionStatus, ShareMembership};
-pub use raftline_machines::shares::queue::{
+pub use raftline_coordinators::shares::queue::{
     Acknowledgement, AcquireLimits, AcquiredRange, Acquisition, Verdict,
 };
 pub use session::{FetchResult, PendingAcknowledgement, ShareSession};
@@ -28,11 +28,11 @@ use crate::limits::{SHARE_REQUEST_TIMEOUT, SHARE_WARNING_INTERVAL};
 use bytes::Bytes;
 use queues::Queues;
 use raftline_common::log_limit::KeyedLogLimit;
-use raftline_machines::consumer_groups::coordinator_partition;
+use raftline_coordinators::consumer_groups::coordinator_partition;
+use raftline_coordinators::shares::limits::RUNTIME;
+use raftline_coordinators::shares::queue::QueueCounts;
+use raftline_coordinators::shares::{ShareAnswer, ShareCoordinator};
 use raftline_machines::machine::{Freshness, Machine};
-use raftline_machines::shares::limits::RUNTIME;
-use raftline_machines::shares::queue::QueueCounts;
-use raftline_machines::shares::{ShareAnswer, ShareCoordinator};
 use raftline_peer::machine_stream::CallKind;
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::shares::call::Call;

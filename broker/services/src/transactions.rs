@@ -19,14 +19,14 @@ use super::machines::{EngineHandles, MachineKind, Machines, NotSubmitted};
 use crate::limits::TRANSACTION_REQUEST_TIMEOUT;
 use bytes::Bytes;
 use markers::Markers;
-use raftline_machines::consumer_groups::coordinator_partition;
-use raftline_machines::machine::Freshness;
-use raftline_machines::transactions::Transactions;
-use raftline_machines::transactions::limits::{RUNTIME, TransactionsConfig};
-use raftline_machines::transactions::types::{
+use raftline_coordinators::consumer_groups::coordinator_partition;
+use raftline_coordinators::transactions::Transactions;
+use raftline_coordinators::transactions::limits::{RUNTIME, TransactionsConfig};
+use raftline_coordinators::transactions::types::{
     Operation, TransactionAnswer, TransactionCounts, TransactionError, TransactionRequest,
     TransactionResponse,
 };
+use raftline_machines::machine::Freshness;
 use raftline_peer::machine_stream::CallKind;
 use raftline_peer::transaction_calls::{TransactionCall, decode_answer, encode_answer, encode_marker_answer};
 use raftline_proto::ids::{GroupId, NodeId, ProducerId};

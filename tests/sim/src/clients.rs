@@ -21,18 +21,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use raftline_coordinators::consumer_groups::types::{Answer, GroupRequest};
+use raftline_coordinators::shares::queue::AcquiredRange;
+use raftline_coordinators::transactions::types::TransactionAnswer;
 use raftline_executor::payload::OutReply;
-use raftline_machines::consumer_groups::types::{Answer, GroupRequest};
-use raftline_machines::redis::RegionAnswer;
-use raftline_machines::shares::queue::AcquiredRange;
-use raftline_machines::tables::{Operation, TableAnswer};
-use raftline_machines::transactions::types::TransactionAnswer;
 use raftline_proto::entry::BatchInfo;
 use raftline_proto::ids::{GroupId, NodeId, Offset, Term};
 use raftline_proto::time::Monotonic;
 use raftline_proto::transactions::Isolation;
 use raftline_shard::image::{Schemas, TopicImage};
 use raftline_shard::types::{ControllerCommand, DeleteUpTo, Durability, OffsetQuery};
+use raftline_tables::redis::RegionAnswer;
+use raftline_tables::tables::{Operation, TableAnswer};
 
 use super::facts::transactions::TransactionFact;
 use super::random::Random;

@@ -8,10 +8,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use raftline_machines::consumer_groups::record::GroupRecord;
+use raftline_coordinators::consumer_groups::record::GroupRecord;
 use raftline_machines::machine::EncodedRecord;
-use raftline_machines::redis::RegionAnswer;
-use raftline_machines::tables::{Operation, TableAnswer};
 use raftline_proto::command::TrimReason;
 use raftline_proto::entry::{EntryHeader, EntryKind, ProducerBatch};
 use raftline_proto::ids::{EntryId, GroupId, HardState, Index, Membership, NodeId, Offset, ProducerId, Term};
@@ -21,6 +19,8 @@ use raftline_proto::transactions::BatchRole;
 use raftline_raft::types::Message;
 use raftline_shard::image::MetadataImage;
 use raftline_shard::types::{Durability, RequestId, ServedBy};
+use raftline_tables::redis::RegionAnswer;
+use raftline_tables::tables::{Operation, TableAnswer};
 
 use transactions::{FilteredBatch, TransactionFact};
 

@@ -7,7 +7,6 @@ use crate::message_reader::ReaderExtension;
 use crate::middleware::context;
 use futures_util::stream::try_unfold;
 use prost::Message;
-use raftline_machines::tables::{Operation, Outcome, TableError};
 use raftline_proto::TABLE_HEADER;
 use raftline_proto::access::{self, QuotaKind, Resource};
 use raftline_proto::etcdserverpb::ResponseHeader;
@@ -18,6 +17,7 @@ use raftline_services::cluster::TopicError;
 use raftline_services::request::{ETCD, RequestContext};
 use raftline_services::tables::OpenError;
 use raftline_shard::topic_configs::tables::TableKind;
+use raftline_tables::tables::{Operation, Outcome, TableError};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -46,8 +46,8 @@ pub(super) struct TableCall {
 /// Sends an operation to a call's table, and unwraps the response of the same type.
 macro_rules! ask {
     ($call:expr, $kind:ident($request:expr)) => {
-        match $call.ask(raftline_machines::tables::Operation::$kind($request)).await {
-            Ok(raftline_machines::tables::Outcome::$kind(mut response)) => {
+        match $call.ask(raftline_tables::tables::Operation::$kind($request)).await {
+            Ok(raftline_tables::tables::Outcome::$kind(mut response)) => {
                 response.header = $call.header(response.header.map_or(0, |header| header.revision));
                 Ok(response)
             }
@@ -100,7 +100,7 @@ impl TableCall {
     pub async fn ask(&self, operation: Operation) -> Result<Outcome, TableError> {
         let (admission, context) = (&self.broker.admission, &self.context);
         let has_quotas = self.broker.view.has_quotas();
-        if has_quotas && raftline_machines::tables::is_write(&operation) {
+        if has_quotas && raftline_tables::tables::is_write(&operation) {
             admission.throttle(admission.charge(context, QuotaKind::Produce, operation.encoded_len())).await;
         }
         // A poll waits on behalf of a stream, so the deadline of the call does not shorten it.

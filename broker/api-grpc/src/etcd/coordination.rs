@@ -8,7 +8,6 @@ use super::{EtcdService, leases};
 use crate::ReplyStream;
 use crate::limits::IMPLIED_LEASE_TTL;
 use bytes::Bytes;
-use raftline_machines::tables::Operation;
 use raftline_proto::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use raftline_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use raftline_proto::etcdserverpb::{
@@ -23,6 +22,7 @@ use raftline_proto::v3electionpb::{
 };
 use raftline_proto::v3lockpb::lock_server::Lock;
 use raftline_proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
+use raftline_tables::tables::Operation;
 use std::sync::Arc;
 use tonic::{Code, Request, Response, Status};
 

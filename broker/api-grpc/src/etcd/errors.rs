@@ -2,12 +2,12 @@
 //! a trailer carries the explanation.
 
 use crate::errors::no_topic;
-use raftline_machines::tables::TableError;
 use raftline_proto::ERROR_DETAIL_HEADER;
 use raftline_services::cluster::{Reason, TopicError};
 use raftline_services::tables::OpenError;
 use raftline_shard::topic_configs::tables::TableKind;
 use raftline_shard::types::DisplayName;
+use raftline_tables::tables::TableError;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
 

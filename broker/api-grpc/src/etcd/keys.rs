@@ -2,12 +2,12 @@
 
 use super::EtcdService;
 use super::call::{READ, READ_WRITE, TableCall, WRITE, ask};
-use raftline_machines::tables::{is_read_only, reads_keys};
 use raftline_proto::etcdserverpb::kv_server::Kv;
 use raftline_proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse,
     RangeRequest, RangeResponse, TxnRequest, TxnResponse,
 };
+use raftline_tables::tables::{is_read_only, reads_keys};
 use tonic::{Request, Response, Status};
 
 #[tonic::async_trait]

@@ -10,7 +10,6 @@ use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use prost::Message;
-use raftline_machines::tables::limits::REQUEST_BYTES_MAX;
 use raftline_proto::etcdserverpb::watch_create_request::FilterType;
 use raftline_proto::etcdserverpb::watch_request::RequestUnion;
 use raftline_proto::etcdserverpb::watch_server::Watch;
@@ -18,6 +17,7 @@ use raftline_proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchRespon
 use raftline_proto::mvccpb::Event;
 use raftline_proto::mvccpb::event::EventType;
 use raftline_proto::table::{WatchEvents, WatchPoll};
+use raftline_tables::tables::limits::REQUEST_BYTES_MAX;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio_stream::Stream;

@@ -1,7 +1,7 @@
 //! Converts the group coordinator's errors into gRPC errors.
 
 use crate::errors::{OUTCOME_UNKNOWN, display_name, error, rejection};
-use raftline_machines::consumer_groups::types::GroupError;
+use raftline_coordinators::consumer_groups::types::GroupError;
 use raftline_proto::api::{Error, ErrorCode};
 use raftline_services::groups::no_group_coordinator;
 

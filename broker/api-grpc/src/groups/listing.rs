@@ -1,7 +1,7 @@
 //! Lists the consumer groups of all group coordinators.
 
 use crate::errors;
-use raftline_machines::consumer_groups::types::{GroupListing, ListGroups};
+use raftline_coordinators::consumer_groups::types::{GroupListing, ListGroups};
 use raftline_proto::api::{
     ConsumerGroupInfo, Error, ErrorCode, ListConsumerGroupsReply, ListConsumerGroupsRequest,
 };

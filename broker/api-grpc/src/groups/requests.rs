@@ -4,9 +4,9 @@ use super::group_errors::{not_empty, other_protocol, refusal};
 use super::listing::info;
 use crate::errors;
 use crate::limits::HEARTBEAT_HOLD_MAX;
-use raftline_machines::consumer_groups::limits::NAME_BYTES_MAX;
-use raftline_machines::consumer_groups::record::Assignment;
-use raftline_machines::consumer_groups::types::{
+use raftline_coordinators::consumer_groups::limits::NAME_BYTES_MAX;
+use raftline_coordinators::consumer_groups::record::Assignment;
+use raftline_coordinators::consumer_groups::types::{
     Answer, ClassicDescription, ClassicMemberDescription, CommitOffset, ConsumerDescription,
     ConsumerHeartbeat, ConsumerMemberDescription, FetchedOffset, GroupError, GroupListing, GroupRequest,
     GroupResponse, GroupType, OffsetCommit, OffsetDelete, OffsetFetch, PartitionOutcome, TopicPartition,

@@ -6,9 +6,9 @@
 use super::{ProduceReader, ReplyResult};
 use crate::errors::{self, PartitionName};
 use crate::limits::PRODUCE_IN_FLIGHT_MAX;
-use raftline_machines::transactions::limits::ID_BYTES_MAX;
-use raftline_machines::transactions::record::Participant;
-use raftline_machines::transactions::types::TransactionError;
+use raftline_coordinators::transactions::limits::ID_BYTES_MAX;
+use raftline_coordinators::transactions::record::Participant;
+use raftline_coordinators::transactions::types::TransactionError;
 use raftline_proto::api::{Error, ErrorCode, ProduceReply};
 use raftline_proto::entry::BatchInfo;
 use raftline_proto::ids::GroupId;

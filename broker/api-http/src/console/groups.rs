@@ -4,10 +4,10 @@ use super::{Action, Done, ViewQuery, ViewResult, Viewer, done, list_view, not_fo
 use crate::json::HttpError;
 use crate::limits::ENDS_MAX;
 use crate::limits::{INQUIRY_WAIT, READERS_MAX, ROWS_MAX};
-use raftline_machines::consumer_groups::assignment_of;
-use raftline_machines::consumer_groups::limits::NAME_BYTES_MAX;
-use raftline_machines::consumer_groups::record::Assignment;
-use raftline_machines::consumer_groups::types::{
+use raftline_coordinators::consumer_groups::assignment_of;
+use raftline_coordinators::consumer_groups::limits::NAME_BYTES_MAX;
+use raftline_coordinators::consumer_groups::record::Assignment;
+use raftline_coordinators::consumer_groups::types::{
     Answer, GroupError, GroupRequest, GroupResponse, ListGroups, OffsetFetch,
 };
 use raftline_proto::access::{Operation, Resource};

@@ -4,8 +4,8 @@ use super::{
     Action, Body, Done, ViewQuery, ViewResult, Viewer, done, groups, list_view, not_found, unavailable,
 };
 use crate::json::HttpError;
-use raftline_machines::consumer_groups::limits::REQUEST_PARTITIONS_MAX;
-use raftline_machines::consumer_groups::types::{
+use raftline_coordinators::consumer_groups::limits::REQUEST_PARTITIONS_MAX;
+use raftline_coordinators::consumer_groups::types::{
     CommitOffset, GroupRequest, GroupResponse, OffsetCommit, TopicPartition,
 };
 use raftline_proto::access::{Operation, Resource};

@@ -6,8 +6,6 @@ use crate::json::HttpError;
 use crate::limits::{INQUIRY_WAIT, LOCK_KEYS_MAX, ROWS_MAX, TABLE_VALUE_BYTES_MAX};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use raftline_machines::redis::commands;
-use raftline_machines::tables::{Operation as TableOperation, Outcome, TableError};
 use raftline_proto::access::{Operation, QuotaKind};
 use raftline_proto::etcdserverpb::{LeaseLeasesRequest, LeaseTimeToLiveRequest, RangeRequest, RangeResponse};
 use raftline_proto::resp::reply::{RedisReply, decode_replies};
@@ -16,6 +14,8 @@ use raftline_proto::table::UsageRequest;
 use raftline_services::tables::pipeline::Pipeline;
 use raftline_shard::image::TopicImage;
 use raftline_shard::topic_configs::tables::{TableKind, quota_bytes};
+use raftline_tables::redis::commands;
+use raftline_tables::tables::{Operation as TableOperation, Outcome, TableError};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 

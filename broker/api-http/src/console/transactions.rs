@@ -2,8 +2,8 @@
 
 use super::{Action, Done, ViewQuery, ViewResult, Viewer, done, list_view, unavailable};
 use crate::json::HttpError;
-use raftline_machines::transactions::record::TransactionState;
-use raftline_machines::transactions::types::TransactionError;
+use raftline_coordinators::transactions::record::TransactionState;
+use raftline_coordinators::transactions::types::TransactionError;
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::time::Timestamp;
 use raftline_services::transactions::Reach;

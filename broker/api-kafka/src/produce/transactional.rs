@@ -4,9 +4,9 @@
 
 use super::{PendingPartition, ProduceParams, failed, send};
 use crate::listener::ListenerState;
+use raftline_coordinators::transactions::record::Participant;
+use raftline_coordinators::transactions::types::TransactionError;
 use raftline_kafka::error::ErrorCode;
-use raftline_machines::transactions::record::Participant;
-use raftline_machines::transactions::types::TransactionError;
 use raftline_proto::metadata::PartitionRecord;
 use raftline_proto::transactions::Producer;
 use raftline_services::partitions::{Append, Writable};

@@ -7,7 +7,7 @@ use crate::limits::DECISIONS_MAX;
 use crate::request::{RequestContext, Work};
 use parking_lot::RwLock;
 use raftline_config::security::{AclMode, SecurityConfig};
-use raftline_machines::consumer_groups::types::TopicFilter;
+use raftline_coordinators::consumer_groups::types::TopicFilter;
 use raftline_proto::access::{Acl, Operation, Permission, Resource, ResourceType};
 use raftline_proto::limits::TOPIC_NAME_BYTES_MAX;
 use raftline_shard::controller::internal_topics::AUDIT;

@@ -2,8 +2,8 @@
 //! new command does not compile until it is listed as audited or not.
 
 use super::{AuditedChange, Outcome};
+use raftline_coordinators::consumer_groups::types::GroupRequest;
 use raftline_engine::threads::controller::{Reason, Refused};
-use raftline_machines::consumer_groups::types::GroupRequest;
 use raftline_proto::access::{AccessRecord, Acl, QuotaRate};
 use raftline_proto::ids::NodeId;
 use raftline_shard::controller::broker_configs::BROKER_CONFIG_KEYS;

@@ -1,7 +1,7 @@
 //! Counts the offset commits of each group, so that the metrics can report the busiest groups by name.
 
 use parking_lot::Mutex;
-use raftline_machines::consumer_groups::types::GroupListing;
+use raftline_coordinators::consumer_groups::types::GroupListing;
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
 
@@ -54,7 +54,7 @@ impl Commits {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use raftline_machines::consumer_groups::types::GroupType;
+    use raftline_coordinators::consumer_groups::types::GroupType;
 
     const OTHERS: &str = "(others)";
 

@@ -7,12 +7,12 @@ use crate::limits;
 use crate::local_node::LocalNode;
 use crate::machines::router::{Attempt, MachineRouter};
 use raftline_common::clock::Clock;
+use raftline_coordinators::consumer_groups::types::{
+    Answer, GroupError, GroupListing, GroupRequest, ListGroups, OffsetFetch,
+};
 use raftline_engine::threads::controller::{Reason, Refused};
 use raftline_engine::view::NodeView;
 use raftline_identity::Identity;
-use raftline_machines::consumer_groups::types::{
-    Answer, GroupError, GroupListing, GroupRequest, ListGroups, OffsetFetch,
-};
 use raftline_peer::forwarding::{CoordinatedGroups, GroupAnswer, NoAnswer};
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::time::Monotonic;

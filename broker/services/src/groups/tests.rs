@@ -7,16 +7,16 @@ use super::{GroupCoordinators, kind};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use raftline_common::clock::Clock;
+use raftline_coordinators::consumer_groups::Groups;
+use raftline_coordinators::consumer_groups::limits::GroupsConfig;
+use raftline_coordinators::consumer_groups::types::{
+    Answer, CommitOffset, GroupError, GroupRequest, GroupResponse, OffsetCommit, OffsetFetch, TopicPartition,
+};
 use raftline_engine::threads::completion::Completion;
 use raftline_engine::threads::handle::Shards;
 use raftline_engine::threads::inbox::{InboxBounds, Receiver, inbox};
 use raftline_engine::view::{GroupLeader, NodeView};
 use raftline_executor::payload::{FetchedBatches, OutReply, Payload};
-use raftline_machines::consumer_groups::Groups;
-use raftline_machines::consumer_groups::limits::GroupsConfig;
-use raftline_machines::consumer_groups::types::{
-    Answer, CommitOffset, GroupError, GroupRequest, GroupResponse, OffsetCommit, OffsetFetch, TopicPartition,
-};
 use raftline_machines::machine::{Freshness, KeyValue};
 use raftline_proto::batch::{BatchView, Builder, Codec};
 use raftline_proto::ids::{EntryId, GroupId, Index, Membership, NodeId, Offset, Term, TopicId};

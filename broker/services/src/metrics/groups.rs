@@ -5,10 +5,10 @@ use super::collector::{OTHERS, SampleSet};
 use crate::groups::GroupCoordinators;
 use crate::limits;
 use crate::replicas::ReplicaQueries;
-use raftline_engine::view::NodeView;
-use raftline_machines::consumer_groups::types::{
+use raftline_coordinators::consumer_groups::types::{
     GroupListing, GroupRequest, GroupResponse, ListGroups, OffsetFetch,
 };
+use raftline_engine::view::NodeView;
 use raftline_machines::machine::Freshness;
 use raftline_proto::ids::GroupId;
 use std::collections::HashSet;

@@ -6,10 +6,10 @@ use crate::limits::{SHARE_IDLE_TIME, SHARE_READ_WAIT, SHARE_REQUEST_TIMEOUT, SHA
 use crate::partitions::{Fetch, FetchedBatches, FoundOffset};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use raftline_coordinators::shares::Queue;
+use raftline_coordinators::shares::queue::{DeadLetter, QueueRead, ReadResult, ReadTarget, Task};
 use raftline_executor::share_batches;
 use raftline_machines::machine::Expiry;
-use raftline_machines::shares::Queue;
-use raftline_machines::shares::queue::{DeadLetter, QueueRead, ReadResult, ReadTarget, Task};
 use raftline_proto::ids::{GroupId, Offset};
 use raftline_proto::shares::reply::Response;
 use raftline_proto::shares::request::Operation;

@@ -5,7 +5,7 @@ use crate::audit::{self, changes};
 use crate::limits::{SHARE_CALLS_AT_ONCE, SHARE_LOOKUP_WAIT, SHARE_PREPARE_WAIT, SHARE_TOPIC_POLL_INTERVAL};
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
-use raftline_machines::consumer_groups::types::{GroupError, GroupRequest};
+use raftline_coordinators::consumer_groups::types::{GroupError, GroupRequest};
 use raftline_proto::batch::{BatchHeader, BatchView, record_count};
 use raftline_proto::ids::GroupId;
 use raftline_proto::shares::call::Call;

@@ -4,8 +4,8 @@
 use super::{ShareGroups, not_leader};
 use crate::limits::{SHARE_CACHE_BYTES, SHARE_QUEUES_MAX, SHARE_READ_BYTES, SHARE_SUPERVISION_PAUSE};
 use parking_lot::{Mutex, RwLock};
-use raftline_machines::shares::Queue;
-use raftline_machines::shares::queue::{Holder, WriteNumber};
+use raftline_coordinators::shares::Queue;
+use raftline_coordinators::shares::queue::{Holder, WriteNumber};
 use raftline_proto::ids::{GroupId, Term};
 use raftline_proto::shares::{Code, Failure, Partition};
 use raftline_raft::types::Role;

@@ -4,7 +4,7 @@ use super::queues::QueueHandle;
 use super::{Acknowledgement, AcquireLimits, Acquisition, ShareGroups, not_leader};
 use crate::limits::{SHARE_COMMIT_WAIT, SHARE_RETRY_PAUSE};
 use parking_lot::Mutex;
-use raftline_machines::shares::queue::{Holder, WriteNumber};
+use raftline_coordinators::shares::queue::{Holder, WriteNumber};
 use raftline_proto::shares::{Code, Failure, Partition};
 use raftline_proto::time::Monotonic;
 use std::collections::HashMap;

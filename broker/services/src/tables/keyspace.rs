@@ -4,12 +4,12 @@
 use super::Tables;
 use super::pipeline::{RedisTable, RegionScope, Route};
 use bytes::Bytes;
-use raftline_machines::redis::limits::REPLY_BYTES_MAX;
-use raftline_machines::redis::{first_position, slot_of_cursor, slots_message};
 use raftline_proto::redis::Commands;
 use raftline_proto::resp::reply::{Protocol, RedisReply, ReplyWriter, decode_replies};
 use raftline_proto::resp::request::{encode_command, split_command};
 use raftline_proto::resp::slots::SLOTS;
+use raftline_tables::redis::limits::REPLY_BYTES_MAX;
+use raftline_tables::redis::{first_position, slot_of_cursor, slots_message};
 use rand::seq::IndexedRandom;
 use std::sync::Arc;
 

@@ -8,13 +8,13 @@ use prost::Message;
 use raftline_common::clock::Clock;
 use raftline_engine::view::NodeView;
 use raftline_machines::machine::{Freshness, Machine};
-use raftline_machines::redis::{self, Region};
-use raftline_machines::tables::{self, Table, TableError};
 use raftline_peer::machine_stream::{CallKind, Unanswered};
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::redis::{RegionReply, RegionRequest};
 use raftline_proto::table::{TableReply, TableRequest};
 use raftline_proto::time::Monotonic;
+use raftline_tables::redis::{self, Region};
+use raftline_tables::tables::{self, Table, TableError};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -5,12 +5,14 @@ use crate::audit::{self, changes};
 use crate::limits::TRANSACTION_REQUEST_TIMEOUT;
 use crate::machines::router::Attempt;
 use crate::partitions::OutReply;
-use raftline_machines::consumer_groups::types::{GroupError, GroupRequest, GroupResponse, PendingProducer};
-use raftline_machines::machine::{Freshness, MarkerWrite};
-use raftline_machines::transactions::record::{Participant, Transaction, TransactionState};
-use raftline_machines::transactions::types::{
+use raftline_coordinators::consumer_groups::types::{
+    GroupError, GroupRequest, GroupResponse, PendingProducer,
+};
+use raftline_coordinators::transactions::record::{Participant, Transaction, TransactionState};
+use raftline_coordinators::transactions::types::{
     Operation, TransactionError, TransactionListing, TransactionRequest, TransactionResponse,
 };
+use raftline_machines::machine::{Freshness, MarkerWrite};
 use raftline_proto::ids::{GroupId, Offset};
 use raftline_proto::time::Timestamp;
 use raftline_proto::transactions::{Marker, Outcome, Producer, Serial};

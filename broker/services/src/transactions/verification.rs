@@ -3,11 +3,11 @@
 
 use super::{Reach, TransactionCoordinators};
 use crate::partitions::OutReply;
-use raftline_machines::consumer_groups::types::{
+use raftline_coordinators::consumer_groups::types::{
     GroupError, GroupRequest, GroupResponse, OffsetCommit, VerifiedTransaction,
 };
-use raftline_machines::transactions::record::Participant;
-use raftline_machines::transactions::types::{Operation, TransactionError, TransactionResponse};
+use raftline_coordinators::transactions::record::Participant;
+use raftline_coordinators::transactions::types::{Operation, TransactionError, TransactionResponse};
 use raftline_proto::ids::GroupId;
 use raftline_proto::transactions::{Producer, Serial};
 use raftline_shard::controller::internal_topics::GROUPS;
@@ -105,7 +105,7 @@ impl TransactionCoordinators {
     pub fn offsets_participant(&self, group: &str) -> Option<Participant> {
         let partition = self.groups.partition_of(group)?;
         let index =
-            raftline_machines::consumer_groups::coordinator_partition(group, self.groups.partitions());
+            raftline_coordinators::consumer_groups::coordinator_partition(group, self.groups.partitions());
         Some(Participant {
             topic: GROUPS.name.into(),
             partition: index.cast_signed(),

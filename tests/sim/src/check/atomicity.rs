@@ -11,7 +11,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raftline_machines::consumer_groups::record::GroupRecord;
+use raftline_coordinators::consumer_groups::record::GroupRecord;
 use raftline_proto::ids::{GroupId, ProducerId};
 use raftline_proto::transactions::{BatchRole, Outcome, Producer, Serial};
 
@@ -162,7 +162,7 @@ mod tests {
     use Outcome::{Abort, Commit};
     use TransactionFact::{Begun, EndArrived, EndAsked, Ended, Joined, Wrote};
     use TransactionVersion::{One, Two};
-    use raftline_machines::consumer_groups::record::OffsetValue;
+    use raftline_coordinators::consumer_groups::record::OffsetValue;
     use raftline_proto::time::Timestamp;
 
     const PRODUCER: Producer = Producer { id: ProducerId(1), epoch: 0 };

@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use raftline_machines::consumer_groups::record::GroupRecord;
+use raftline_coordinators::consumer_groups::record::GroupRecord;
 use raftline_proto::entry::{EntryHeader, EntryKind, ProducerBatch};
 use raftline_proto::ids::{EntryId, GroupId, Index, Membership, NodeId, Offset, ProducerId, Term};
 use raftline_proto::transactions::{BatchRole, Marker, Outcome, Serial};

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use raftline_machines::consumer_groups::record::{CurrentValue, GroupRecord};
+use raftline_coordinators::consumer_groups::record::{CurrentValue, GroupRecord};
 use raftline_proto::ids::{GroupId, Term};
 use raftline_shard::types::RequestId;
 
@@ -167,7 +167,7 @@ fn check_single_owner(life: Life, records: &[GroupRecord]) -> Result<(), String>
 mod tests {
     use super::super::fixtures::*;
     use super::*;
-    use raftline_machines::consumer_groups::record::{
+    use raftline_coordinators::consumer_groups::record::{
         ClassicMemberValue, ClassicValue, ConsumerValue, OffsetValue,
     };
     use raftline_proto::time::Timestamp;

@@ -1,7 +1,7 @@
 //! Checks that no transaction hangs. Once the faults have stopped and the coordinator has completed all transactions,
 //! no partition has an open transaction, and the group coordinator has no pending offset.
 
-use raftline_machines::consumer_groups::record::{GroupRecord, PendingKey};
+use raftline_coordinators::consumer_groups::record::{GroupRecord, PendingKey};
 use raftline_proto::ids::{Offset, Term};
 
 use super::{Check, Ledger};
@@ -51,7 +51,7 @@ impl Check for NothingHangs {
 mod tests {
     use super::super::fixtures::*;
     use super::*;
-    use raftline_machines::consumer_groups::record::{OffsetValue, PendingValue};
+    use raftline_coordinators::consumer_groups::record::{OffsetValue, PendingValue};
     use raftline_proto::ids::ProducerId;
     use raftline_proto::time::Timestamp;
     use raftline_proto::transactions::{Outcome, Serial};

@@ -9,10 +9,10 @@
 
 use std::collections::BTreeMap;
 
-use raftline_machines::redis::{Outcome, RegionAnswer};
-use raftline_machines::tables::TableError;
 use raftline_proto::resp::reply::{RedisReply, decode_replies};
 use raftline_shard::types::RequestId;
+use raftline_tables::redis::{Outcome, RegionAnswer};
+use raftline_tables::tables::TableError;
 
 use super::{Check, Ledger};
 use crate::facts::{Fact, RedisIntent};

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use raftline_machines::shares::queue::{Acknowledgement, AcquiredRange, Holder, Verdict};
+use raftline_coordinators::shares::queue::{Acknowledgement, AcquiredRange, Holder, Verdict};
 use raftline_proto::ids::Offset;
 use raftline_proto::time::Monotonic;
 use raftline_proto::transactions::{BatchRole, Isolation};

@@ -10,12 +10,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use raftline_machines::machine::EncodedRecord;
-use raftline_machines::tables::{Operation, Outcome, TableAnswer, TableError};
 use raftline_proto::etcdserverpb::compare::TargetUnion;
 use raftline_proto::etcdserverpb::{PutRequest, ResponseHeader, TxnRequest, request_op};
 use raftline_proto::mvccpb::KeyValue;
 use raftline_proto::time::Monotonic;
 use raftline_shard::types::RequestId;
+use raftline_tables::tables::{Operation, Outcome, TableAnswer, TableError};
 
 use super::{Check, Ledger};
 use crate::facts::{Fact, TableFact};

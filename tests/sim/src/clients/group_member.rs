@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use raftline_machines::consumer_groups::record::Assignment;
-use raftline_machines::consumer_groups::types::{
+use raftline_coordinators::consumer_groups::record::Assignment;
+use raftline_coordinators::consumer_groups::types::{
     Answer, CommitOffset, ConsumerHeartbeat, GroupError, GroupProtocol, GroupRequest, GroupResponse,
     Heartbeat, JoinGroup, Joined, LeaveGroup, LeavingMember, MemberIdRule, OffsetCommit, OffsetFetch,
     SyncGroup, TopicPartition,

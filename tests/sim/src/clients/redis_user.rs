@@ -8,8 +8,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftline_executor::payload::OutReply;
-use raftline_machines::redis::split::SplitStep;
-use raftline_machines::redis::{Operation, Outcome, TRANSACTION_END, transaction_start};
 use raftline_proto::ids::{GroupId, NodeId, PartitionIndex};
 use raftline_proto::redis::Commands;
 use raftline_proto::resp::request::encode_command;
@@ -18,6 +16,8 @@ use raftline_proto::time::Monotonic;
 use raftline_shard::image::TopicImage;
 use raftline_shard::topic_configs::regions::{RegionMap, Split};
 use raftline_shard::types::{ControllerCommand, Reply, SplitPhase};
+use raftline_tables::redis::split::SplitStep;
+use raftline_tables::redis::{Operation, Outcome, TRANSACTION_END, transaction_start};
 
 use super::{Call, ClientEnv, ClientOutput, Request, Response};
 use crate::facts::RedisIntent;

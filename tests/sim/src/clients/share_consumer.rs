@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use raftline_machines::shares::queue::{Acknowledgement, AcquiredRange, Holder, Verdict};
+use raftline_coordinators::shares::queue::{Acknowledgement, AcquiredRange, Holder, Verdict};
 use raftline_proto::ids::NodeId;
 use raftline_proto::time::Monotonic;
 

@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftline_machines::tables::{Operation, Outcome, TableAnswer, TableError, is_write};
 use raftline_proto::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use raftline_proto::etcdserverpb::{
     CompactionRequest, Compare, DeleteRangeRequest, LeaseGrantRequest, LeaseKeepAliveRequest, PutRequest,
@@ -13,6 +12,7 @@ use raftline_proto::etcdserverpb::{
 use raftline_proto::ids::NodeId;
 use raftline_proto::table::WatchPoll;
 use raftline_proto::time::Monotonic;
+use raftline_tables::tables::{Operation, Outcome, TableAnswer, TableError, is_write};
 
 use super::{Call, ClientEnv, ClientOutput, Request};
 use crate::plan::TableLoad;

@@ -4,9 +4,9 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftline_machines::consumer_groups::types::OffsetCommit;
-use raftline_machines::transactions::record::Participant;
-use raftline_machines::transactions::types::Operation;
+use raftline_coordinators::consumer_groups::types::OffsetCommit;
+use raftline_coordinators::transactions::record::Participant;
+use raftline_coordinators::transactions::types::Operation;
 use raftline_proto::ids::ProducerId;
 use raftline_proto::time::Monotonic;
 use raftline_proto::transactions::Producer;

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftline_executor::payload::OutReply;
-use raftline_machines::consumer_groups::types::{
+use raftline_coordinators::consumer_groups::types::{
     CommitOffset, GroupError, GroupResponse, OffsetCommit, TopicPartition,
 };
-use raftline_machines::transactions::record::Participant;
-use raftline_machines::transactions::types::{Operation, TransactionError, TransactionResponse};
+use raftline_coordinators::transactions::record::Participant;
+use raftline_coordinators::transactions::types::{Operation, TransactionError, TransactionResponse};
+use raftline_executor::payload::OutReply;
 use raftline_proto::batch::{BatchHeader, Builder, Codec, Header};
 use raftline_proto::entry::ProducerBatch;
 use raftline_proto::ids::{GroupId, NodeId, ProducerId};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftline_machines::shares::queue::AcquiredRange;
+use raftline_coordinators::shares::queue::AcquiredRange;
 use raftline_proto::ids::GroupId;
 use raftline_proto::time::Monotonic;
 use raftline_proto::transactions::Isolation;

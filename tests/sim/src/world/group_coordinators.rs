@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raftline_machines::consumer_groups::Groups;
-use raftline_machines::consumer_groups::limits::GroupsConfig;
-use raftline_machines::consumer_groups::types::{Answer, GroupRequest, GroupResponse, OffsetFetch};
+use raftline_coordinators::consumer_groups::Groups;
+use raftline_coordinators::consumer_groups::limits::GroupsConfig;
+use raftline_coordinators::consumer_groups::types::{Answer, GroupRequest, GroupResponse, OffsetFetch};
 use raftline_machines::machine::RuntimeConfig;
 use raftline_machines::runtime::RuntimeEvent;
 use raftline_proto::ids::{GroupId, PartitionIndex};

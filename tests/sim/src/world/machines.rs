@@ -6,20 +6,20 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use raftline_coordinators::consumer_groups::Groups;
+use raftline_coordinators::shares::ShareCoordinator;
+use raftline_coordinators::transactions::Transactions;
 use raftline_executor::machine_log;
 use raftline_executor::payload::{OutReply, Payload};
-use raftline_machines::consumer_groups::Groups;
 use raftline_machines::machine::{EncodedRecord, Freshness, Machine, RuntimeConfig};
-use raftline_machines::redis::Region;
 use raftline_machines::runtime::{Action, Actions, LogReply, LogRequest, Runtime, RuntimeEvent, Ticket};
-use raftline_machines::shares::ShareCoordinator;
-use raftline_machines::tables::Table;
-use raftline_machines::transactions::Transactions;
 use raftline_proto::ids::{GroupId, NodeId, PartitionIndex, Term};
 use raftline_proto::time::{Monotonic, Now};
 use raftline_raft::types::Role;
 use raftline_shard::image::{MetadataImage, TopicImage, Topics};
 use raftline_shard::types::{Event, FetchRequest, ProduceError, RequestId};
+use raftline_tables::redis::Region;
+use raftline_tables::tables::Table;
 
 use super::requests::{FetchInfo, RequestInfo, Requester};
 use super::shares::HostedQueue;

@@ -6,16 +6,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftline_machines::machine::RuntimeConfig;
-use raftline_machines::redis::split::SCAN_ENDED;
-use raftline_machines::redis::{COPY_MISMATCH, Operation, Outcome, Region, RegionAnswer, freshness};
 use raftline_machines::runtime::RuntimeEvent;
-use raftline_machines::tables::MemoryBudget;
 use raftline_proto::ids::{GroupId, PartitionIndex, TopicId};
 use raftline_proto::time::Monotonic;
 use raftline_shard::image::{MetadataImage, TopicImage};
 use raftline_shard::topic_configs::regions::RegionMap;
 use raftline_shard::topic_configs::tables::TableKind;
 use raftline_shard::types::{ControllerCommand, RequestId, SplitPhase};
+use raftline_tables::redis::split::SCAN_ENDED;
+use raftline_tables::redis::{COPY_MISMATCH, Operation, Outcome, Region, RegionAnswer, freshness};
+use raftline_tables::tables::MemoryBudget;
 
 use super::machines::{HostedMachine, Machines, Simulated};
 use super::requests::Requester;

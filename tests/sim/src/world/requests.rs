@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use raftline_coordinators::consumer_groups::types::GroupRequest;
 use raftline_executor::payload::FetchedBatches;
-use raftline_machines::consumer_groups::types::GroupRequest;
 use raftline_machines::runtime::Ticket;
 use raftline_proto::entry::BatchInfo;
 use raftline_proto::ids::{GroupId, NodeId, Offset};

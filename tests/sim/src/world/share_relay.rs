@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use raftline_coordinators::shares::limits::RUNTIME;
+use raftline_coordinators::shares::queue::{DeadLetter, QueueRead};
+use raftline_coordinators::shares::{ShareAnswer, ShareCoordinator};
 use raftline_executor::payload::{OutReply, Payload};
 use raftline_executor::share_batches::{Origin, dead_letters};
 use raftline_machines::machine::{Freshness, RuntimeConfig};
 use raftline_machines::runtime::RuntimeEvent;
-use raftline_machines::shares::limits::RUNTIME;
-use raftline_machines::shares::queue::{DeadLetter, QueueRead};
-use raftline_machines::shares::{ShareAnswer, ShareCoordinator};
 use raftline_proto::batch::BatchHeader;
 use raftline_proto::ids::{GroupId, NodeId, PartitionIndex};
 use raftline_proto::shares::Request;

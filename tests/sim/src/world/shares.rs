@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use raftline_coordinators::shares::queue::{
+    AcquireLimits, AcquiredRange, DeadLetter, QueueRead, ReadResult, ReadTarget, Task, WriteNumber,
+};
+use raftline_coordinators::shares::{Queue, ShareAnswer};
 use raftline_executor::payload::OutReply;
 use raftline_executor::share_batches::scan;
 use raftline_machines::machine::Expiry;
-use raftline_machines::shares::queue::{
-    AcquireLimits, AcquiredRange, DeadLetter, QueueRead, ReadResult, ReadTarget, Task, WriteNumber,
-};
-use raftline_machines::shares::{Queue, ShareAnswer};
 use raftline_proto::ids::{GroupId, Offset, Term, TopicId};
 use raftline_proto::shares::reply::Response as Answer;
 use raftline_proto::shares::request::Operation;

@@ -5,13 +5,11 @@ use std::sync::Arc;
 
 use raftline_machines::machine::{EncodedRecord, RuntimeConfig};
 use raftline_machines::runtime::{OVERTAKEN_BY_COMPACTION, RuntimeEvent};
-use raftline_machines::tables::{
-    MemoryBudget, Operation, Outcome, Table, TableAnswer, TableError, freshness,
-};
 use raftline_proto::ids::{GroupId, PartitionIndex, TopicId};
 use raftline_shard::image::{MetadataImage, TopicImage};
 use raftline_shard::topic_configs::tables::TableKind;
 use raftline_shard::types::{ControllerCommand, RequestId};
+use raftline_tables::tables::{MemoryBudget, Operation, Outcome, Table, TableAnswer, TableError, freshness};
 
 use super::World;
 use super::machines::{HostedMachine, Machines, Simulated};

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use raftline_coordinators::transactions::Transactions;
+use raftline_coordinators::transactions::limits::{RUNTIME, TransactionsConfig};
+use raftline_coordinators::transactions::record::{Participant, Transaction};
+use raftline_coordinators::transactions::types::{TransactionAnswer, TransactionRequest};
 use raftline_machines::machine::{Freshness, MarkerWrite, RuntimeConfig};
 use raftline_machines::runtime::RuntimeEvent;
-use raftline_machines::transactions::Transactions;
-use raftline_machines::transactions::limits::{RUNTIME, TransactionsConfig};
-use raftline_machines::transactions::record::{Participant, Transaction};
-use raftline_machines::transactions::types::{TransactionAnswer, TransactionRequest};
 use raftline_proto::ids::{GroupId, PartitionIndex, ProducerId, TopicId};
 use raftline_shard::controller::internal_topics::{GROUPS, TRANSACTIONS};
 use raftline_shard::image::{MetadataImage, TopicImage};

@@ -9,15 +9,15 @@
 
 use std::time::Duration;
 
-use raftline_executor::machine_log::marker_event;
-use raftline_executor::payload::OutReply;
-use raftline_machines::consumer_groups::types::{Answer, GroupError, GroupRequest, VerifiedTransaction};
-use raftline_machines::machine::{Call, CallRequest, MarkerWrite};
-use raftline_machines::runtime::Ticket;
-use raftline_machines::transactions::record::Participant;
-use raftline_machines::transactions::types::{
+use raftline_coordinators::consumer_groups::types::{Answer, GroupError, GroupRequest, VerifiedTransaction};
+use raftline_coordinators::transactions::record::Participant;
+use raftline_coordinators::transactions::types::{
     Operation, TransactionAnswer, TransactionError, TransactionRequest, TransactionResponse,
 };
+use raftline_executor::machine_log::marker_event;
+use raftline_executor::payload::OutReply;
+use raftline_machines::machine::{Call, CallRequest, MarkerWrite};
+use raftline_machines::runtime::Ticket;
 use raftline_proto::batch::BatchHeader;
 use raftline_proto::ids::{EntryId, GroupId, NodeId};
 use raftline_proto::time::Monotonic;

@@ -1,0 +1,158 @@
+//! The transaction coordinator as a pure state machine over one partition of `__transaction_state`
+//! (docs/internals/transactions.md).
+//!
+//! A transaction ends in three steps:
+//! 1. The decision is committed to this log, and the producer gets its response.
+//! 2. A marker is sent to each of the transaction's partitions, until all have committed it.
+//! 3. The completion is written. The producer's next request may have waited for step 2, and then shares this append.
+//!
+//! A new leader repeats step 2 for every decision without a completion.
+//!
+//! Suggested reading order: [`types`] (requests), [`record`] (the state of one id), `transitions` (the rules), `leader`
+//! (ordering, timers and markers), `codec` and [`limits`].
+
+mod codec;
+mod leader;
+pub mod limits;
+pub mod record;
+mod transitions;
+pub mod types;
+
+use alloc::collections::BTreeMap;
+use alloc::string::{String, ToString};
+use alloc::sync::Arc;
+use leader::{Coordinator, Leader};
+use limits::TransactionsConfig;
+use raftline_machines::machine::{Abort, CallId, EncodedRecord, Expiry, Integrity, Machine, Outputs, State};
+use raftline_proto::batch::Record;
+use raftline_proto::ids::Term;
+use raftline_proto::time::{Monotonic, Now};
+use raftline_shard::types::RequestId;
+use record::{Transaction, TransactionRecord};
+use types::{TransactionAnswer, TransactionCounts, TransactionError, TransactionRequest};
+
+/// The coordinator of all transactional ids that map to one partition of `__transaction_state`.
+#[derive(Debug)]
+pub struct Transactions {
+    config: TransactionsConfig,
+    counts: Arc<TransactionCounts>,
+    committed: BTreeMap<String, Transaction>,
+    /// `Some` exactly while this replica leads.
+    leader: Option<Leader>,
+    /// `None` until the log has been loaded to its end once. Compaction that overtakes this replica afterwards may
+    /// remove a tombstone for an id that the replica holds.
+    integrity: Option<Integrity>,
+}
+
+impl Transactions {
+    /// Creates a coordinator without state. It adds the transactions that it decides to `counts`.
+    #[must_use]
+    pub const fn new(config: TransactionsConfig, counts: Arc<TransactionCounts>) -> Self {
+        Self { config, counts, committed: BTreeMap::new(), leader: None, integrity: None }
+    }
+
+    /// Returns the committed state of each transactional id.
+    #[must_use]
+    pub const fn committed(&self) -> &BTreeMap<String, Transaction> {
+        &self.committed
+    }
+
+    fn store(&mut self, TransactionRecord { id, value }: TransactionRecord) {
+        match value {
+            Some(value) => self.committed.insert(id, value),
+            None => self.committed.remove(&id),
+        };
+    }
+
+    fn as_leader(&mut self, now: Now, outputs: &mut Outputs<Self>, act: impl FnOnce(&mut Coordinator<'_>)) {
+        let Self { config, counts, committed, leader: Some(leader), .. } = self else { return };
+        act(&mut Coordinator { now, config, counts, committed, leader, outputs });
+    }
+}
+
+impl State for Transactions {
+    fn load(&mut self, record: &Record<'_>) -> Result<(), String> {
+        let decoded = TransactionRecord::decode(record.key.unwrap_or_default(), record.value);
+        self.store(decoded.map_err(|error| error.to_string())?);
+        Ok(())
+    }
+
+    fn restore(&mut self, _: &[u8]) -> Result<u64, String> {
+        Err("its stored data is in a format that this version cannot read: run a newer Raftline on this \
+            broker"
+            .into())
+    }
+
+    fn note_gap(&mut self) {
+        self.integrity = self.integrity.map(|_| Integrity::Broken);
+    }
+
+    fn caught_up(&mut self) -> Integrity {
+        *self.integrity.get_or_insert(Integrity::Exact)
+    }
+
+    fn clear(&mut self) {
+        (self.committed, self.integrity) = Default::default();
+    }
+}
+
+impl Machine for Transactions {
+    type Request = TransactionRequest;
+    type Answer = TransactionAnswer;
+    type Record = TransactionRecord;
+    type Cursor = ();
+
+    fn lead(&mut self, now: Now, term: Term, outputs: &mut Outputs<Self>) {
+        self.leader = Some(Leader::new(term, now.monotonic + self.config.expiry_interval()));
+        self.as_leader(now, outputs, |context| context.take_over());
+    }
+
+    fn resign(&mut self, _: Abort, outputs: &mut Outputs<Self>) {
+        if let Some(mut leader) = self.leader.take() {
+            leader.fail_waiting(TransactionError::NotCoordinator, outputs);
+        }
+    }
+
+    fn handle(&mut self, now: Now, id: RequestId, request: TransactionRequest, outputs: &mut Outputs<Self>) {
+        if self.leader.is_none() {
+            outputs.push(raftline_machines::machine::Output::Respond {
+                request: id,
+                answer: Self::not_leader_answer(),
+            });
+        }
+        self.as_leader(now, outputs, |context| context.handle(id, request));
+    }
+
+    fn encode(&self, record: &TransactionRecord) -> EncodedRecord {
+        record.encode().into()
+    }
+
+    fn apply(&mut self, now: Now, record: &TransactionRecord, outputs: &mut Outputs<Self>) {
+        self.store(record.clone());
+        self.as_leader(now, outputs, |context| context.applied(record));
+    }
+
+    fn roll_back(&mut self, now: Now, _: Abort, outputs: &mut Outputs<Self>) {
+        self.as_leader(now, outputs, |context| context.roll_back());
+    }
+
+    fn call_completed(&mut self, now: Now, call: CallId, outputs: &mut Outputs<Self>) {
+        self.as_leader(now, outputs, |context| context.marker_written(call));
+    }
+
+    fn tick(&mut self, now: Now, expiry: Expiry, outputs: &mut Outputs<Self>) {
+        self.as_leader(now, outputs, |context| context.tick(expiry));
+    }
+
+    fn next_deadline(&self) -> Option<Monotonic> {
+        self.leader.as_ref()?.deadline(!self.committed.is_empty())
+    }
+
+    fn loading_answer() -> TransactionAnswer {
+        Err(TransactionError::Loading)
+    }
+
+    fn not_leader_answer() -> TransactionAnswer {
+        Err(TransactionError::NotCoordinator)
+    }
+}

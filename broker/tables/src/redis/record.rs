@@ -1,0 +1,239 @@
+//! The records in a Redis table's topic. Consumers read them as a change feed, so `docs/redis.md` documents this format.
+//! All numbers in headers are decimal text.
+
+use super::cell::{Cell, CollectionId, KeyInfo};
+use crate::tables::limits::ENTRY_OVERHEAD_BYTES;
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec;
+use alloc::vec::Vec;
+use core::ops::Range;
+use raftline_machines::machine::EncodedRecord;
+use raftline_proto::batch::Record;
+use raftline_proto::redis::Cursor;
+use raftline_proto::resp::slots::SLOTS;
+
+/// One change to a region's state.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RegionRecord(pub(super) RegionUpdate);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum RegionUpdate {
+    Change(CellChange),
+    /// The changes so far are complete. Every batch ends with this record.
+    Summary(RegionSummary),
+}
+
+/// The write or deletion of a cell.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct CellChange {
+    pub collection: CollectionId,
+    /// Only the position and the name matter in a deletion.
+    pub cell: Cell,
+    pub is_deletion: bool,
+    pub cause: Cause,
+}
+
+/// The reason for a change, which its record reports to consumers. It does not affect the state.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Cause {
+    /// A command or an expiry changed a key.
+    Key,
+    /// A command changed an element of this key.
+    ElementOf(Cell),
+    /// The cell was left over after a flush, or after its collection was deleted.
+    Garbage,
+    /// A split copied the cell, or deleted it after copying it.
+    Split,
+}
+
+/// The state of a region besides its cells.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct RegionSummary {
+    /// The slots that the region serves. `None` before it has any.
+    pub slots: Option<Range<u16>>,
+    /// The progress of the split that is filling this region.
+    pub cursor: Option<Cursor>,
+    /// The number of flushes.
+    pub epoch: u64,
+    /// The number of collections created.
+    pub collections: u64,
+    /// The number of changes.
+    pub sequence: u64,
+    /// A checksum of all cells, with which a replica verifies the state that it built from a compacted log.
+    pub digest: u64,
+}
+
+impl CellChange {
+    pub const fn write(collection: CollectionId, cell: Cell, cause: Cause) -> Self {
+        Self { collection, cell, is_deletion: false, cause }
+    }
+
+    pub const fn deletion(collection: CollectionId, cell: Cell, cause: Cause) -> Self {
+        Self { collection, cell, is_deletion: true, cause }
+    }
+
+    /// Returns the key whose value clients see change, if there is one.
+    pub const fn key(&self) -> Option<&Cell> {
+        match &self.cause {
+            Cause::Key => Some(&self.cell),
+            Cause::ElementOf(key) => Some(key),
+            Cause::Garbage | Cause::Split => None,
+        }
+    }
+
+    /// Estimates the size of the record.
+    pub fn cost(&self) -> u64 {
+        let of_cell = if self.is_deletion {
+            self.cell.name().len() as u64 + ENTRY_OVERHEAD_BYTES
+        } else {
+            self.cell.cost()
+        };
+        of_cell + if let Cause::ElementOf(key) = &self.cause { key.name().len() as u64 } else { 0 }
+    }
+}
+
+/// The prefix of the record keys that are not a user's. A user's key that starts with it gets [`ESCAPED`] in front.
+const RESERVED: &[u8] = b"__raftline/";
+const ESCAPED: &[u8] = b"__raftline/key/";
+const SUMMARY: &[u8] = b"__raftline/summary";
+
+type RecordHeaders = Vec<(&'static str, Vec<u8>)>;
+
+impl RegionRecord {
+    pub(super) fn encode(&self) -> EncodedRecord {
+        match &self.0 {
+            RegionUpdate::Change(change) => encode_change(change),
+            RegionUpdate::Summary(RegionSummary { slots, cursor, epoch, collections, sequence, digest }) => {
+                let (slots, cursor) = (slots.clone().unwrap_or(0..0), cursor.unwrap_or_default());
+                let values = [
+                    slots.start.into(),
+                    slots.end.into(),
+                    *epoch,
+                    *collections,
+                    *sequence,
+                    *digest,
+                    cursor.sequence,
+                    cursor.collection,
+                    cursor.position,
+                ];
+                let headers = number_headers(SUMMARY_HEADERS, values);
+                EncodedRecord { key: SUMMARY.to_vec(), value: Some(Vec::new()), headers }
+            }
+        }
+    }
+
+    pub(super) fn decode(record: &Record<'_>) -> Result<Self, String> {
+        decode(record).map(Self).ok_or_else(|| {
+            raftline_machines::machine::unreadable(format_args!(
+                "cannot read the record at offset {}",
+                record.offset
+            ))
+        })
+    }
+}
+
+const KEY_HEADERS: [&str; 3] = ["collection", "expires_at", "epoch"];
+const SUMMARY_HEADERS: [&str; 9] = [
+    "slots_from",
+    "slots_up_to",
+    "epoch",
+    "collections",
+    "sequence",
+    "digest",
+    "copy_sequence",
+    "copy_collection",
+    "copy_position",
+];
+
+fn encode_change(CellChange { collection, cell, is_deletion, cause }: &CellChange) -> EncodedRecord {
+    let (name, mut headers) = (cell.name(), vec![]);
+    let (key, value) = if let Some(kind) = collection.kind() {
+        let prefix = format!("{}/{}/", kind.name(), collection.0);
+        ([RESERVED, prefix.as_bytes(), name].concat(), (!is_deletion).then(|| cell.payload()))
+    } else {
+        if let Some(info) = (!is_deletion).then(|| cell.info()) {
+            let expires_at = info.expires_at.map_or(0, i64::cast_unsigned);
+            headers =
+                number_headers(KEY_HEADERS, [info.collection.map_or(0, |id| id.0), expires_at, info.epoch]);
+            headers.extend(info.collection.map(|_| ("type", info.type_name().into())));
+        }
+        let prefix = if name.starts_with(RESERVED) { ESCAPED } else { &[] };
+        ([prefix, name].concat(), (!is_deletion).then(|| cell.value()))
+    };
+    headers.extend(match cause {
+        Cause::Key => None,
+        Cause::ElementOf(key) => Some(("key", key.name().to_vec())),
+        Cause::Garbage => Some(("cause", b"cleanup".to_vec())),
+        Cause::Split => Some(("cause", b"split".to_vec())),
+    });
+    EncodedRecord { key, value: value.map(<[u8]>::to_vec), headers }
+}
+
+fn decode(record: &Record<'_>) -> Option<RegionUpdate> {
+    let key = record.key?;
+    if key == SUMMARY {
+        return decode_summary(record).map(RegionUpdate::Summary);
+    }
+    let (collection, name) = match (key.strip_prefix(ESCAPED), key.strip_prefix(RESERVED)) {
+        (Some(name), _) => (CollectionId::KEYS, name),
+        (None, None) => (CollectionId::KEYS, key),
+        (None, Some(rest)) => {
+            let mut parts = rest.splitn(3, |byte| *byte == b'/');
+            let (kind, id) = (parts.next()?, CollectionId(number(parts.next()?)?));
+            (id.kind().filter(|it| it.name().as_bytes() == kind).map(|_| id)?, parts.next()?)
+        }
+    };
+    let cell = match record.value {
+        Some(value) if collection == CollectionId::KEYS => {
+            let [id, at, epoch] = numbers(record, KEY_HEADERS)?;
+            let (collection, expires_at) =
+                ((id != 0).then_some(CollectionId(id)), Some(i64::try_from(at).ok()?));
+            Cell::key(name, KeyInfo { collection, expires_at, epoch }, value)
+        }
+        payload => Cell::checked(collection, name, payload)?,
+    };
+    Some(RegionUpdate::Change(CellChange {
+        collection,
+        cell,
+        is_deletion: record.value.is_none(),
+        cause: Cause::Key,
+    }))
+}
+
+fn decode_summary(record: &Record<'_>) -> Option<RegionSummary> {
+    let [from, up_to, epoch, collections, sequence, digest, copied, collection, position] =
+        numbers(record, SUMMARY_HEADERS)?;
+    let slots = u16::try_from(from).ok()?..u16::try_from(up_to).ok().filter(|end| *end <= SLOTS)?;
+    // A copy never starts at slot 0, so its cursor is never all zeros.
+    let cursor =
+        Some(Cursor { sequence: copied, collection, position }).filter(|it| *it != Cursor::default());
+    Some(RegionSummary {
+        slots: (!slots.is_empty()).then_some(slots),
+        cursor,
+        epoch,
+        collections,
+        sequence,
+        digest,
+    })
+}
+
+/// Builds a header for each number that is not 0.
+fn number_headers<const N: usize>(names: [&'static str; N], values: [u64; N]) -> RecordHeaders {
+    let set = names.into_iter().zip(values).filter(|(_, value)| *value != 0);
+    set.map(|(name, value)| (name, value.to_string().into_bytes())).collect()
+}
+
+/// Parses the named headers. A missing header means 0, and other headers are ignored.
+fn numbers<const N: usize>(record: &Record<'_>, names: [&str; N]) -> Option<[u64; N]> {
+    record.headers.into_iter().try_fold([0; N], |mut values, header| {
+        if let Some(at) = names.iter().position(|name| name.as_bytes() == header.name) {
+            values[at] = number(header.value?)?;
+        }
+        Some(values)
+    })
+}
+
+fn number(text: &[u8]) -> Option<u64> {
+    str::from_utf8(text).ok()?.parse().ok()
+}

@@ -1,0 +1,248 @@
+//! A table as a pure state machine: a key-value store with revisions, transactions, leases and watches. Its requests
+//! and answers are those of etcd's v3 API. `docs/internals/tables.md` explains the design.
+//!
+//! Every replica holds all keys in memory, and answers reads and watches. The leader evaluates each write, and logs the
+//! resulting records instead of the request. Two rules keep its answers linearizable:
+//!
+//! 1. An answer that depends on a planned change waits until that change has committed.
+//! 2. A write that changes nothing is a read, so its answer waits until a majority has confirmed the leader.
+//!
+//! Suggested reading order: `entry` and `record` (the data), `store` (keys and history), `validation`, `ranges` and
+//! `execution` (one request), `leader` and `lease_clock` (writes), `polls` (watches), [`limits`] and `memory`.
+
+pub mod limits;
+
+mod entry;
+mod execution;
+mod leader;
+mod lease_clock;
+pub(crate) mod memory;
+mod polls;
+mod ranges;
+mod record;
+mod store;
+mod validation;
+
+pub use memory::MemoryBudget;
+pub use raftline_proto::table::TableError;
+pub use raftline_proto::table::table_reply::Outcome;
+pub use raftline_proto::table::table_request::Operation;
+pub use record::TableRecord;
+pub use validation::{freshness, is_read_only, is_repeatable, is_write, reads_keys};
+
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use execution::Execution;
+use leader::{Planner, TableLeader};
+use memory::MemoryShare;
+use polls::Polls;
+use raftline_machines::machine::{
+    Abort, EncodedRecord, Expiry, Freshness, Integrity, Machine, Output, State,
+};
+use raftline_proto::batch::Record;
+use raftline_proto::ids::Term;
+use raftline_proto::table::Usage;
+use raftline_proto::time::{Monotonic, Now};
+use raftline_shard::topic_configs::tables::quota_bytes;
+use raftline_shard::types::RequestId;
+use store::TableStore;
+
+/// The result of an [`Operation`]. It is never `Ok(Outcome::Error)`, which exists for forwarding.
+pub type TableAnswer = Result<Outcome, TableError>;
+
+type TableOutputs = Vec<Output<TableAnswer, TableRecord>>;
+
+/// One replica of a table.
+#[derive(Debug)]
+pub struct Table {
+    /// The id of the cluster, which changes when a backup is restored.
+    cluster: u128,
+    quota_bytes: u64,
+    store: TableStore,
+    polls: Polls,
+    memory: MemoryShare,
+    /// `Some` exactly while this replica leads.
+    leader: Option<TableLeader>,
+}
+
+impl Table {
+    /// Creates an empty replica, whose memory counts against `memory`.
+    #[must_use]
+    pub fn new(cluster: u128, memory: Arc<MemoryBudget>) -> Self {
+        Self {
+            cluster,
+            quota_bytes: quota_bytes(&BTreeMap::new()),
+            store: TableStore::default(),
+            polls: Polls::default(),
+            memory: MemoryShare::new(memory),
+            leader: None,
+        }
+    }
+
+    /// Returns the table's size. On the leader, it includes the planned changes.
+    #[must_use]
+    pub fn usage(&self) -> Usage {
+        Usage {
+            revision: self.store.committed.revision,
+            keys: self.store.key_count() as u64,
+            leases: self.store.leases().len() as u64,
+            bytes: self.store.bytes(),
+            quota_bytes: self.quota_bytes,
+            history_bytes: self.store.history_bytes(),
+            watches: self.polls.len() as u64,
+        }
+    }
+
+    /// Returns the state as one record per key and lease, and a summary, like a fully compacted log.
+    pub fn records(&self) -> impl Iterator<Item = EncodedRecord> + '_ {
+        self.store.records().map(|record| record.encode())
+    }
+
+    fn planner<'a>(&'a mut self, now: Now, outputs: &'a mut TableOutputs) -> Option<Planner<'a>> {
+        let Self { store, leader, memory, quota_bytes, .. } = self;
+        Some(Planner { now, store, leader: leader.as_mut()?, memory, quota_bytes: *quota_bytes, outputs })
+    }
+
+    fn account_memory(&mut self) {
+        self.memory.set(self.store.bytes(), self.store.history_bytes());
+    }
+
+    fn trim_history(&mut self) {
+        self.store
+            .trim_history(limits::history_bytes_max(self.quota_bytes).min(self.memory.history_bytes_max()));
+        self.account_memory();
+    }
+}
+
+impl State for Table {
+    fn load(&mut self, record: &Record<'_>) -> Result<(), String> {
+        let record = TableRecord::decode(record)?;
+        let before = self.store.bytes();
+        self.store.load(record);
+        if self.store.bytes() > before {
+            self.account_memory();
+            self.memory.check_replica()?;
+        }
+        Ok(())
+    }
+
+    fn restore(&mut self, _: &[u8]) -> Result<u64, String> {
+        Err(raftline_machines::machine::unreadable("unexpected snapshot in the log"))
+    }
+
+    fn note_gap(&mut self) {
+        self.store.note_gap();
+    }
+
+    fn caught_up(&mut self) -> Integrity {
+        self.store.integrity()
+    }
+
+    fn clear(&mut self) {
+        self.store = TableStore::default();
+        self.polls.interrupt();
+    }
+}
+
+impl Machine for Table {
+    type Request = Operation;
+    type Answer = TableAnswer;
+    type Record = TableRecord;
+    type Cursor = ();
+
+    const FOLLOWERS_ANSWER: bool = true;
+
+    fn lead(&mut self, now: Now, term: Term, outputs: &mut TableOutputs) {
+        self.leader = Some(TableLeader::new(&self.store, self.cluster, term, now.monotonic));
+        if let Some(mut planner) = self.planner(now, outputs) {
+            planner.claim_lineage();
+        }
+    }
+
+    fn resign(&mut self, abort: Abort, outputs: &mut TableOutputs) {
+        if let Some(mut leader) = self.leader.take() {
+            leader.abort(abort, outputs);
+            self.store.roll_back();
+        }
+    }
+
+    fn handle(&mut self, now: Now, id: RequestId, request: Operation, outputs: &mut TableOutputs) {
+        let answer = match (validation::check(&request), request) {
+            (Err(error), _) => Err(error),
+            (Ok(()), Operation::Poll(poll)) => {
+                return self.polls.handle(now.monotonic, (id, poll), &self.store, outputs);
+            }
+            (Ok(()), Operation::Usage(_)) => Ok(Outcome::Usage(self.usage())),
+            (Ok(()), request) if freshness(&request) != Freshness::Local => {
+                let summary = self.store.committed;
+                Execution::new(&mut self.store, summary).run(&request)
+            }
+            (Ok(()), request) => match self.planner(now, outputs) {
+                Some(mut planner) => return planner.handle(id, &request),
+                None => Self::not_leader_answer(),
+            },
+        };
+        outputs.push(Output::Respond { request: id, answer });
+    }
+
+    fn encode(&self, record: &TableRecord) -> EncodedRecord {
+        record.encode()
+    }
+
+    fn is_summary(record: &TableRecord) -> bool {
+        record.is_summary()
+    }
+
+    fn apply(&mut self, _: Now, record: &TableRecord, outputs: &mut TableOutputs) {
+        self.store.commit(record);
+        if let Some(leader) = &mut self.leader {
+            leader.committed(record, &self.store, outputs);
+        }
+    }
+
+    fn roll_back(&mut self, _: Now, abort: Abort, outputs: &mut TableOutputs) {
+        if let Some(leader) = &mut self.leader {
+            leader.abort(abort, outputs);
+        }
+        self.store.roll_back();
+        self.account_memory();
+    }
+
+    fn state_changed(&mut self, outputs: &mut TableOutputs) {
+        // Waiting watches get their events first, even if the same batch compacts those events.
+        self.polls.wake(&self.store, outputs);
+        self.trim_history();
+    }
+
+    /// Ends overdue polls, and expires leases. Leases use the monotonic clock, so a wrong wall clock is harmless.
+    fn tick(&mut self, now: Now, _: Expiry, outputs: &mut TableOutputs) {
+        self.polls.time_out(now.monotonic, &self.store, outputs);
+        if let Some(mut planner) = self.planner(now, outputs) {
+            planner.tick();
+        }
+    }
+
+    fn next_deadline(&self) -> Option<Monotonic> {
+        self.polls.deadline().into_iter().chain(self.leader.as_ref().and_then(TableLeader::deadline)).min()
+    }
+
+    fn configure(&mut self, configs: &BTreeMap<String, String>) {
+        self.quota_bytes = quota_bytes(configs);
+        // This is called after every metadata change, so an idle table makes space for new ones too.
+        self.trim_history();
+    }
+
+    fn is_nearly_full(&self) -> bool {
+        limits::is_nearly_full(self.store.bytes(), self.quota_bytes)
+    }
+
+    fn loading_answer() -> TableAnswer {
+        Err(TableError::Unavailable)
+    }
+
+    fn not_leader_answer() -> TableAnswer {
+        Err(TableError::Unavailable)
+    }
+}

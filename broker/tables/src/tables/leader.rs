@@ -1,0 +1,332 @@
+//! Plans a table's changes on the leader, and holds each answer back until the changes before it have committed.
+
+use super::execution::{Execution, header};
+use super::lease_clock::LeaseClock;
+use super::limits::{
+    CHECKPOINT_INTERVAL, ENTRY_OVERHEAD_BYTES, EXPIRIES_AT_ONCE, EXPIRY_RETRY, HELD_ANSWERS_MAX,
+    PLANNED_BYTES_MAX, TTL_MIN,
+};
+use super::memory::MemoryShare;
+use super::record::{LeaseTerms, TableRecord, Update};
+use super::store::{TableStore, hash};
+use super::{Operation, Outcome, TableAnswer, TableError, TableOutputs};
+use alloc::collections::VecDeque;
+use alloc::vec;
+use alloc::vec::Vec;
+use raftline_machines::machine::{Abort, Output};
+use raftline_proto::etcdserverpb::{
+    CompactionResponse, LeaseGrantResponse, LeaseKeepAliveResponse, LeaseLeasesResponse, LeaseRevokeResponse,
+    LeaseStatus, LeaseTimeToLiveResponse,
+};
+use raftline_proto::ids::Term;
+use raftline_proto::time::{Monotonic, Now};
+use raftline_shard::limits::RECOVERY_TERMS;
+use raftline_shard::types::RequestId;
+
+/// The state that only a table's leader keeps.
+#[derive(Debug)]
+pub(super) struct TableLeader {
+    /// The lineage that this leader writes into summaries.
+    lineage: i64,
+    was_recovered: bool,
+    leases: LeaseClock,
+    /// When to log the time that long leases have left. `None` while there is no such lease.
+    checkpoint_at: Option<Monotonic>,
+    /// The cost of each planned change that has not committed, oldest first.
+    planned: VecDeque<u64>,
+    planned_bytes: u64,
+    /// The number of changes that this leader has committed.
+    committed: u64,
+    held: VecDeque<HeldAnswer>,
+    /// Whether an append that was rolled back may still commit. It may contain the expiry of a lease.
+    has_unknown_append: bool,
+}
+
+#[derive(Debug)]
+struct HeldAnswer {
+    /// The value of `committed` at which the answer may be sent.
+    after: u64,
+    request: RequestId,
+    answer: TableAnswer,
+    /// Whether the request changed the table. Its own commit then proves that this replica was the leader.
+    is_change: bool,
+}
+
+impl TableLeader {
+    /// Takes over a table. Each lease starts again, because its last renewal is known only to the previous leader.
+    pub fn new(store: &TableStore, cluster: u128, term: Term, now: Monotonic) -> Self {
+        let mut leases = LeaseClock::default();
+        for (id, terms) in store.leases() {
+            leases.start(*id, now, if terms.remaining > 0 { terms.remaining } else { terms.ttl });
+        }
+        let recoveries = term.0 / RECOVERY_TERMS;
+        Self {
+            lineage: hash(&cluster.to_le_bytes(), recoveries.cast_signed()) | 1,
+            was_recovered: recoveries > 0,
+            leases,
+            checkpoint_at: store.leases().values().any(is_long).then(|| now + CHECKPOINT_INTERVAL),
+            planned: VecDeque::new(),
+            planned_bytes: 0,
+            committed: 0,
+            held: VecDeque::new(),
+            has_unknown_append: false,
+        }
+    }
+
+    pub fn deadline(&self) -> Option<Monotonic> {
+        self.leases.first().map(|(deadline, _)| deadline).into_iter().chain(self.checkpoint_at).min()
+    }
+
+    /// Sends the answers that waited for `record`.
+    pub fn committed(&mut self, record: &TableRecord, store: &TableStore, outputs: &mut TableOutputs) {
+        if let Update::Lease(id, None) = record.0
+            && !store.leases().contains_key(&id)
+        {
+            self.leases.remove(id);
+        }
+        if record.is_summary() {
+            self.planned_bytes -= self.planned.pop_front().unwrap_or_default();
+            self.committed += 1;
+            self.has_unknown_append = false;
+            self.release(outputs);
+        }
+    }
+
+    /// Fails all waiting requests, because the planned changes were dropped.
+    pub fn abort(&mut self, abort: Abort, outputs: &mut TableOutputs) {
+        for HeldAnswer { request, is_change, .. } in self.held.drain(..) {
+            let error = match abort {
+                Abort::Unknown if is_change => TableError::OutcomeUnknown,
+                Abort::DiskFull if is_change => TableError::DiskFull,
+                Abort::Rejected | Abort::Unknown | Abort::DiskFull => TableError::Unavailable,
+            };
+            outputs.push(Output::Respond { request, answer: Err(error) });
+        }
+        self.has_unknown_append |= matches!(abort, Abort::Unknown);
+        self.planned.clear();
+        self.planned_bytes = 0;
+    }
+
+    fn release(&mut self, outputs: &mut TableOutputs) {
+        while let Some(held) = self.held.pop_front_if(|held| held.after <= self.committed) {
+            let HeldAnswer { request, answer, is_change, .. } = held;
+            outputs.push(match is_change {
+                true => Output::Respond { request, answer },
+                false => Output::RespondIfLeader { request, answer },
+            });
+        }
+    }
+}
+
+/// The parts of a table that one call on the leader works with.
+pub(super) struct Planner<'a> {
+    pub now: Now,
+    pub store: &'a mut TableStore,
+    pub leader: &'a mut TableLeader,
+    pub memory: &'a MemoryShare,
+    pub quota_bytes: u64,
+    pub outputs: &'a mut TableOutputs,
+}
+
+impl Planner<'_> {
+    pub fn handle(&mut self, id: RequestId, request: &Operation) {
+        if self.leader.held.len() >= HELD_ANSWERS_MAX || self.leader.planned_bytes >= PLANNED_BYTES_MAX {
+            self.outputs.push(Output::Respond { request: id, answer: Err(TableError::Unavailable) });
+            return;
+        }
+        self.claim_lineage();
+        let before = self.leader.planned.len();
+        let answer = self.answer(request);
+        let planned = self.leader.planned.len();
+        let (after, is_change) = (self.leader.committed + planned as u64, planned > before);
+        self.leader.held.push_back(HeldAnswer { after, request: id, answer, is_change });
+        self.leader.release(self.outputs);
+    }
+
+    /// Writes this leader's lineage to the log, unless it is there. If the table was restored from a backup or
+    /// recovered from one replica, it may have lost changes. The revision then leaps, so that no revision and no
+    /// fencing token is used twice. The wall clock keeps two restores of the same backup apart.
+    pub fn claim_lineage(&mut self) {
+        let head = &mut self.store.head;
+        if head.lineage == self.leader.lineage {
+            return;
+        }
+        if head.lineage != 0 || self.leader.was_recovered {
+            head.revision = (head.revision + (1 << 32)).max(self.now.wall.get().saturating_mul(1000));
+            head.compacted = head.revision;
+        }
+        head.lineage = self.leader.lineage;
+        self.append(Vec::new(), 0);
+    }
+
+    /// Expires leases, and logs the time that long leases have left.
+    pub fn tick(&mut self) {
+        let now = self.now.monotonic;
+        for _ in 0..EXPIRIES_AT_ONCE {
+            let Some((_, lease)) = self.leader.leases.first().filter(|(deadline, _)| *deadline <= now) else {
+                break;
+            };
+            self.claim_lineage();
+            self.leader.leases.set(lease, now + EXPIRY_RETRY);
+            if self.revoke(lease).is_err() && self.leader.planned.is_empty() {
+                // The lease's grant was rolled back.
+                self.leader.leases.remove(lease);
+            }
+        }
+        if self.leader.checkpoint_at.is_some_and(|at| at <= now) {
+            self.checkpoint();
+        }
+    }
+
+    fn answer(&mut self, request: &Operation) -> TableAnswer {
+        let (now, revision) = (self.now.monotonic, self.store.head.revision);
+        match request {
+            Operation::Grant(grant) => self.grant(grant.id, grant.ttl.max(TTL_MIN)),
+            Operation::Revoke(revoke) => {
+                self.revoke(revoke.id)?;
+                Ok(Outcome::Revoke(LeaseRevokeResponse { header: header(self.store.head.revision) }))
+            }
+            Operation::KeepAlive(renewal) => {
+                let (id, ttl) = (renewal.id, self.renew(renewal.id));
+                Ok(Outcome::KeepAlive(LeaseKeepAliveResponse { header: header(revision), id, ttl }))
+            }
+            Operation::TimeToLive(query) => {
+                let (id, terms) = (query.id, self.store.leases().get(&query.id));
+                let keys = self.store.lease_keys(id).take_while(|_| query.keys);
+                Ok(Outcome::TimeToLive(LeaseTimeToLiveResponse {
+                    header: header(revision),
+                    id,
+                    ttl: terms.map_or(-1, |_| self.leader.leases.seconds_left(id, now)),
+                    granted_ttl: terms.map_or(0, |terms| terms.ttl),
+                    keys: keys.map(|entry| entry.to_message().key).collect(),
+                }))
+            }
+            Operation::Leases(_) => {
+                let leases = self.store.leases().keys().map(|id| LeaseStatus { id: *id }).collect();
+                Ok(Outcome::Leases(LeaseLeasesResponse { header: header(revision), leases }))
+            }
+            Operation::Compact(compact) if compact.revision <= self.store.head.compacted => {
+                Err(TableError::Compacted)
+            }
+            Operation::Compact(compact) if compact.revision > revision => Err(TableError::FutureRevision),
+            Operation::Compact(compact) => {
+                self.store.head.compacted = compact.revision;
+                self.append(Vec::new(), 0);
+                Ok(Outcome::Compact(CompactionResponse { header: header(revision) }))
+            }
+            Operation::Range(_)
+            | Operation::Put(_)
+            | Operation::DeleteRange(_)
+            | Operation::Txn(_)
+            | Operation::Poll(_)
+            | Operation::Usage(_) => self.change_keys(request),
+        }
+    }
+
+    fn change_keys(&mut self, request: &Operation) -> TableAnswer {
+        let (before, bytes_before) = (self.store.head, self.store.bytes());
+        let mut execution = Execution::new(self.store, before);
+        let answer = execution.run(request);
+        let (revision, records, cost) = (execution.revision(), execution.records, execution.bytes);
+        let grows = self.store.bytes() > bytes_before;
+        let answer = answer
+            .and_then(|outcome| if grows { self.check_space(0).map(|()| outcome) } else { Ok(outcome) });
+        if answer.is_err() {
+            self.store.undo_keys(before.revision);
+        } else if !records.is_empty() {
+            self.store.head.revision = revision;
+            self.append(records, cost);
+        }
+        answer
+    }
+
+    /// Checks that the table's contents and `more` bytes fit its quota and the broker's memory.
+    fn check_space(&self, more: u64) -> Result<(), TableError> {
+        let bytes = self.store.bytes() + more;
+        if bytes > self.quota_bytes {
+            return Err(TableError::QuotaExceeded);
+        }
+        self.memory.allows(bytes).then_some(()).ok_or(TableError::MemoryFull)
+    }
+
+    fn grant(&mut self, id: i64, ttl: i64) -> TableAnswer {
+        if id == 0 {
+            return Err(TableError::LeaseNotFound);
+        }
+        if self.store.leases().contains_key(&id) {
+            return Err(TableError::LeaseExists);
+        }
+        self.check_space(ENTRY_OVERHEAD_BYTES)?;
+        let terms = LeaseTerms { ttl, remaining: 0 };
+        self.set_terms(id, terms);
+        self.leader.leases.start(id, self.now.monotonic, ttl);
+        if is_long(&terms) {
+            self.leader.checkpoint_at.get_or_insert(self.now.monotonic + CHECKPOINT_INTERVAL);
+        }
+        let header = header(self.store.head.revision);
+        Ok(Outcome::Grant(LeaseGrantResponse { header, id, ttl, ..LeaseGrantResponse::default() }))
+    }
+
+    /// Restarts a lease, and returns its time to live, or 0 if it does not exist.
+    fn renew(&mut self, id: i64) -> i64 {
+        let Some(LeaseTerms { ttl, remaining }) = self.store.leases().get(&id).copied() else { return 0 };
+        self.leader.leases.start(id, self.now.monotonic, ttl);
+        if remaining != 0 {
+            // Otherwise the next leader would continue from the checkpoint, and end the lease early.
+            self.set_terms(id, LeaseTerms { ttl, remaining: 0 });
+        } else if self.leader.has_unknown_append {
+            // The answer waits for this change. If the earlier append commits first, the leader resigns instead.
+            self.append(Vec::new(), 0);
+        }
+        ttl
+    }
+
+    /// Ends a lease, and deletes all its keys in one revision.
+    fn revoke(&mut self, id: i64) -> Result<(), TableError> {
+        if !self.store.leases().contains_key(&id) {
+            return Err(TableError::LeaseNotFound);
+        }
+        let (keys, before): (Vec<_>, _) = (self.store.lease_keys(id).cloned().collect(), self.store.head);
+        let mut execution = Execution::new(self.store, before);
+        keys.iter()
+            .try_for_each(|entry| execution.delete(entry.key()))
+            .expect("a lease's keys fit one change");
+        let (revision, mut records, cost) = (execution.revision(), execution.records, execution.bytes);
+        self.store.head.revision = revision;
+        self.store.plan_lease(id, None);
+        records.push(TableRecord(Update::Lease(id, None)));
+        self.append(records, cost);
+        Ok(())
+    }
+
+    fn checkpoint(&mut self) {
+        let now = self.now.monotonic;
+        let long = self.store.leases().iter().filter(|(_, terms)| is_long(terms));
+        let long: Vec<(i64, i64)> = long.map(|(id, terms)| (*id, terms.ttl)).collect();
+        self.leader.checkpoint_at = (!long.is_empty()).then(|| now + CHECKPOINT_INTERVAL);
+        for (id, ttl) in long {
+            let remaining = self.leader.leases.seconds_left(id, now) + 1;
+            // A lease that was renewed recently would only be reset again by its next renewal.
+            if ttl - remaining >= CHECKPOINT_INTERVAL.as_secs().cast_signed() / 2 {
+                self.set_terms(id, LeaseTerms { ttl, remaining });
+            }
+        }
+    }
+
+    fn set_terms(&mut self, id: i64, terms: LeaseTerms) {
+        self.store.plan_lease(id, Some(terms));
+        self.append(vec![TableRecord(Update::Lease(id, Some(terms)))], 0);
+    }
+
+    /// Requests the append of one atomic change, whose keys have the given cost.
+    fn append(&mut self, mut records: Vec<TableRecord>, cost: u64) {
+        records.push(TableRecord(Update::Summary(self.store.seal())));
+        self.leader.planned.push_back(cost);
+        self.leader.planned_bytes += cost;
+        self.outputs.push(Output::Append { records });
+    }
+}
+
+fn is_long(terms: &LeaseTerms) -> bool {
+    terms.ttl.unsigned_abs() > CHECKPOINT_INTERVAL.as_secs()
+}

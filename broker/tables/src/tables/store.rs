@@ -1,0 +1,295 @@
+//! A table's keys, leases and recent history.
+//!
+//! The leader writes its planned changes directly into the store. Reads ignore them by reading at the committed
+//! revision, and the history undoes them if their append fails.
+
+use super::entry::Entry;
+use super::limits::ENTRY_OVERHEAD_BYTES;
+use super::ranges::KeyRange;
+use super::record::{LeaseTerms, Summary, TableRecord, Update};
+use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::vec::Vec;
+use raftline_machines::machine::Integrity;
+
+#[derive(Debug)]
+pub(super) struct TableStore {
+    keys: BTreeSet<Entry>,
+    leases: BTreeMap<i64, LeaseTerms>,
+    /// The keys of each lease. In a compacted log, a key can come before the record of its lease.
+    attached: BTreeMap<i64, LeaseKeys>,
+    /// The changes of keys from revision `history_from` on, oldest first.
+    history: VecDeque<Change>,
+    history_from: i64,
+    history_bytes: u64,
+    /// For each planned change of a lease, the lease's previous terms.
+    lease_undo: VecDeque<(i64, Option<LeaseTerms>)>,
+    /// The counters after the last planned change. On a follower, they equal `committed`.
+    pub head: Summary,
+    pub committed: Summary,
+    bytes: u64,
+    /// The sum of the hashes of all keys and leases.
+    digest: i64,
+    integrity: Integrity,
+}
+
+/// A put or a delete, with the version that it replaced.
+#[derive(Debug)]
+pub(super) struct Change {
+    pub new: Entry,
+    pub old: Option<Entry>,
+}
+
+#[derive(Debug, Default)]
+struct LeaseKeys {
+    keys: BTreeSet<Entry>,
+    /// The cost of deleting all the keys.
+    bytes: u64,
+}
+
+impl Default for TableStore {
+    fn default() -> Self {
+        Self {
+            keys: BTreeSet::new(),
+            leases: BTreeMap::new(),
+            attached: BTreeMap::new(),
+            history: VecDeque::new(),
+            history_from: 1,
+            history_bytes: 0,
+            lease_undo: VecDeque::new(),
+            head: Summary::default(),
+            committed: Summary::default(),
+            bytes: 0,
+            digest: 0,
+            integrity: Integrity::Exact,
+        }
+    }
+}
+
+impl TableStore {
+    pub fn key_count(&self) -> usize {
+        self.keys.len()
+    }
+
+    /// Returns the bytes that count against the quota.
+    pub const fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    pub const fn history_bytes(&self) -> u64 {
+        self.history_bytes
+    }
+
+    /// Returns the oldest revision whose changes are all in the history.
+    pub const fn history_from(&self) -> i64 {
+        self.history_from
+    }
+
+    pub const fn integrity(&self) -> Integrity {
+        self.integrity
+    }
+
+    pub const fn leases(&self) -> &BTreeMap<i64, LeaseTerms> {
+        &self.leases
+    }
+
+    pub fn lease_keys(&self, lease: i64) -> impl Iterator<Item = &Entry> {
+        self.attached.get(&lease).into_iter().flat_map(|attached| &attached.keys)
+    }
+
+    pub fn lease_key_bytes(&self, lease: i64) -> u64 {
+        self.attached.get(&lease).map_or(0, |attached| attached.bytes)
+    }
+
+    /// Returns the latest version of a key, including planned changes.
+    pub fn get(&self, key: &[u8]) -> Option<&Entry> {
+        self.keys.get(key)
+    }
+
+    /// Returns the keys in `range` as they were at `revision`, in order. The history must reach back that far.
+    pub fn entries(
+        &self,
+        range: KeyRange<'_>,
+        revision: i64,
+    ) -> Box<dyn DoubleEndedIterator<Item = &Entry> + '_> {
+        let later = self.history.iter().rev().take_while(|change| change.new.revision() > revision);
+        let replaced: Vec<&Change> = later.filter(|change| range.contains(change.new.key())).collect();
+        let current = self.keys.range::<[u8], _>(range.bounds());
+        if replaced.is_empty() {
+            return Box::new(current);
+        }
+        let versions = current.chain(replaced.into_iter().filter_map(|change| change.old.as_ref()));
+        let mut entries: Vec<&Entry> = versions.filter(|entry| entry.revision() <= revision).collect();
+        entries.sort();
+        Box::new(entries.into_iter())
+    }
+
+    /// Returns the committed changes from `revision` on.
+    pub fn changes_from(&self, revision: i64) -> impl Iterator<Item = &Change> {
+        let first = self.history.partition_point(|change| change.new.revision() < revision);
+        self.history.range(first..).take_while(|change| change.new.revision() <= self.committed.revision)
+    }
+
+    pub fn records(&self) -> impl Iterator<Item = TableRecord> + '_ {
+        let leases = self.leases.iter().map(|(id, terms)| Update::Lease(*id, Some(*terms)));
+        leases
+            .chain(self.keys.iter().cloned().map(Update::Key))
+            .chain([Update::Summary(self.head)])
+            .map(TableRecord)
+    }
+
+    /// Writes or deletes a key, and keeps the replaced version in the history.
+    pub fn change(&mut self, new: Entry) {
+        let change = Change { old: self.set(&new), new };
+        self.history_bytes += change.cost();
+        self.history.push_back(change);
+    }
+
+    /// Plans the grant, change or end of a lease.
+    pub fn plan_lease(&mut self, id: i64, terms: Option<LeaseTerms>) {
+        let old = self.set_lease(id, terms);
+        self.lease_undo.push_back((id, old));
+    }
+
+    /// Completes a planned request, and returns the summary that follows its records.
+    pub fn seal(&mut self) -> Summary {
+        self.head.digest = self.digest;
+        self.head
+    }
+
+    /// Marks the oldest planned record as committed.
+    pub fn commit(&mut self, record: &TableRecord) {
+        match record.0 {
+            Update::Key(_) => {}
+            Update::Lease(..) => drop(self.lease_undo.pop_front()),
+            Update::Summary(summary) => self.set_committed(summary),
+        }
+    }
+
+    /// Undoes the changes of keys after `revision`.
+    pub fn undo_keys(&mut self, revision: i64) {
+        while let Some(change) = self.history.pop_back_if(|change| change.new.revision() > revision) {
+            self.history_bytes -= change.cost();
+            self.set(&change.old.unwrap_or_else(|| Entry::deletion(change.new.key(), revision)));
+        }
+    }
+
+    /// Undoes all planned changes.
+    pub fn roll_back(&mut self) {
+        self.undo_keys(self.committed.revision);
+        while let Some((id, terms)) = self.lease_undo.pop_back() {
+            self.set_lease(id, terms);
+        }
+        self.head = self.committed;
+    }
+
+    /// Applies a committed record that another replica wrote, or that this one wrote before it restarted.
+    pub fn load(&mut self, record: TableRecord) {
+        let is_exact = self.integrity == Integrity::Exact;
+        match record.0 {
+            Update::Key(entry) if is_exact => self.change(entry),
+            Update::Key(entry) => drop(self.set(&entry)),
+            Update::Lease(id, terms) => drop(self.set_lease(id, terms)),
+            Update::Summary(summary) => {
+                self.set_committed(summary);
+                self.head = summary;
+                if summary.digest != self.digest {
+                    self.note_gap();
+                    self.integrity = Integrity::Broken;
+                } else if !is_exact {
+                    (self.integrity, self.history_from) = (Integrity::Exact, summary.revision + 1);
+                }
+            }
+        }
+    }
+
+    /// Distrusts the state until a summary confirms it. A log with missing records passes through states that never
+    /// existed, so the history ends here.
+    pub fn note_gap(&mut self) {
+        (self.integrity, self.history_bytes) = (Integrity::Incomplete, 0);
+        self.history.clear();
+    }
+
+    /// Drops the revisions that clients have compacted, and then the oldest ones until the history fits `bytes_max`.
+    pub fn trim_history(&mut self, bytes_max: u64) {
+        self.history_from = self.history_from.max(self.committed.compacted);
+        while let Some(oldest) = self.history.front() {
+            let revision = oldest.new.revision();
+            if self.history_bytes > bytes_max && revision <= self.committed.revision {
+                self.history_from = self.history_from.max(revision + 1);
+            }
+            if revision >= self.history_from {
+                break;
+            }
+            self.history_bytes -= oldest.cost();
+            self.history.pop_front();
+        }
+        if self.history.capacity() > self.history.len().max(1024) * 4 {
+            self.history.shrink_to(self.history.len() * 2);
+        }
+    }
+
+    fn set_committed(&mut self, summary: Summary) {
+        // The revision leapt after a recovery, so changes before the leap may be missing.
+        if summary.lineage != self.committed.lineage && self.committed.lineage != 0 {
+            self.history_from = self.history_from.max(summary.compacted);
+        }
+        self.committed = summary;
+    }
+
+    /// Writes or deletes a key, and returns the version that it replaces.
+    fn set(&mut self, new: &Entry) -> Option<Entry> {
+        let old = if new.is_deletion() { self.keys.take(new.key()) } else { self.keys.replace(new.clone()) };
+        if let Some(old) = &old {
+            self.bytes -= old.cost();
+            self.digest = self.digest.wrapping_sub(hash(old.key(), old.revision()));
+            let lease = old.stamps().lease;
+            if let Some(attached) = self.attached.get_mut(&lease) {
+                attached.keys.remove(old.key());
+                attached.bytes -= old.key_cost();
+                if attached.keys.is_empty() {
+                    self.attached.remove(&lease);
+                }
+            }
+        }
+        if !new.is_deletion() {
+            self.bytes += new.cost();
+            self.digest = self.digest.wrapping_add(hash(new.key(), new.revision()));
+            if new.stamps().lease != 0 {
+                let attached = self.attached.entry(new.stamps().lease).or_default();
+                attached.keys.insert(new.clone());
+                attached.bytes += new.key_cost();
+            }
+        }
+        old
+    }
+
+    fn set_lease(&mut self, id: i64, terms: Option<LeaseTerms>) -> Option<LeaseTerms> {
+        let hash = |terms: LeaseTerms| hash(&id.to_le_bytes(), -terms.ttl ^ terms.remaining.rotate_left(32));
+        let old = match terms {
+            Some(terms) => self.leases.insert(id, terms),
+            None => self.leases.remove(&id),
+        };
+        let cost = |terms: Option<LeaseTerms>| terms.map_or(0, |_| ENTRY_OVERHEAD_BYTES);
+        self.bytes = self.bytes + cost(terms) - cost(old);
+        self.digest = self.digest.wrapping_add(terms.map_or(0, hash)).wrapping_sub(old.map_or(0, hash));
+        old
+    }
+}
+
+impl Change {
+    /// Returns the memory that only the history keeps allocated.
+    fn cost(&self) -> u64 {
+        let deletion = if self.new.is_deletion() { self.new.cost() } else { 0 };
+        2 * size_of::<Self>() as u64 + deletion + self.old.as_ref().map_or(0, Entry::cost)
+    }
+}
+
+/// Hashes bytes and a number with FNV-1a, and mixes the result so that sums of hashes rarely collide. Summaries store
+/// such sums, so this function is part of the data format.
+pub(super) fn hash(bytes: &[u8], number: i64) -> i64 {
+    let step = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
+    let hash = bytes.iter().chain(&number.to_le_bytes()).fold(0xcbf2_9ce4_8422_2325, step);
+    let hash = (hash ^ (hash >> 32)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    (hash ^ (hash >> 29)).cast_signed()
+}
