@@ -1,4 +1,4 @@
-//! Writes valid inputs to `proto/fuzz/corpus` as seeds for the fuzzer:
+//! Writes valid inputs to `tests/fuzz/corpus` as seeds for the fuzzer:
 //! `cargo run -p raftline-proto --features grpc --example fuzz_seeds`
 
 use bytes::Bytes;
@@ -42,7 +42,7 @@ fn main() -> io::Result<()> {
 }
 
 fn write(target: &str, at: usize, bytes: &[u8]) -> io::Result<()> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz/corpus").join(target);
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/fuzz/corpus").join(target);
     std::fs::create_dir_all(&folder)?;
     std::fs::write(folder.join(format!("seed-{at}")), bytes)
 }

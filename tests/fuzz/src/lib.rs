@@ -1,4 +1,4 @@
-//! The shared body of the fuzz targets, which runs every operation that a broker applies to a client's schema.
+//! The shared body of the schema fuzz targets, which runs every operation that a broker applies to a client's schema.
 
 use raftline_schemas::{Language, Reference, framing, parse, record_name, stored_text};
 

@@ -4,4 +4,4 @@
 use libfuzzer_sys::fuzz_target;
 use raftline_schemas::Language;
 
-fuzz_target!(|text: &str| raftline_schemas_fuzz::compare(Language::Avro, text));
+fuzz_target!(|text: &str| raftline_fuzz::compare(Language::Avro, text));
