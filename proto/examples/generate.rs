@@ -3,7 +3,7 @@
 //!
 //! The output is checked in, so that builds do not need the compiler. A test checks that it is up to date.
 
-#[path = "../tests/common/generator.rs"]
+#[path = "../tests/formats/common/generator.rs"]
 mod generator;
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {

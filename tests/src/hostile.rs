@@ -30,7 +30,7 @@ use crate::cluster::Cluster;
 use crate::idle;
 
 #[allow(clippy::missing_docs_in_private_items, reason = "shared with the tests of raftline-kafka")]
-#[path = "../../broker/kafka/tests/support/mod.rs"]
+#[path = "../../broker/kafka/tests/wire/support.rs"]
 mod support;
 mod target;
 

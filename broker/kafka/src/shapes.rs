@@ -1,5 +1,5 @@
 //! The wire layouts of the requests that the `kafka-protocol` crate decodes: one constant per structure, ordered by API
-//! key. The names come from Kafka's message schemas. `tests/shapes.rs` checks byte by byte that the layouts match the
+//! key. The names come from Kafka's message schemas. `tests/wire/shapes.rs` checks byte by byte that the layouts match the
 //! crate's decoders.
 
 mod shares;

@@ -1,6 +1,7 @@
 //! Checks that decoding allocates in proportion to the bytes received, whatever sizes they announce. This test has its
 //! own process, because the allocator counts all threads.
 
+#[path = "wire/support.rs"]
 mod support;
 
 use bytes::{BufMut, Bytes, BytesMut};

@@ -15,7 +15,8 @@ mod safety;
 mod scenarios;
 mod script;
 #[allow(clippy::unwrap_used, reason = "it is test code")]
-#[path = "../../tests/support/mod.rs"]
+#[allow(dead_code, reason = "the model checker uses only a part")]
+#[path = "../../tests/raft/support.rs"]
 mod support;
 mod trace;
 

@@ -7,6 +7,7 @@ mod examples;
 mod files;
 mod foreign_brokers;
 mod full_disk;
+mod house_rules;
 mod hung_disk;
 mod leader_discovery;
 mod leader_killed;

@@ -1,0 +1,6 @@
+//! Tests of the group, transaction and share coordinators.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+mod consumer_groups;
+mod shares;
+mod transactions;

@@ -1,0 +1,7 @@
+//! Tests of Kafka's wire format.
+
+mod answers;
+mod fetch;
+mod produce;
+mod shapes;
+mod support;

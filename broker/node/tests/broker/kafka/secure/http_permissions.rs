@@ -1,0 +1,167 @@
+//! Tests the permissions of every HTTP route, in the four ways that `permissions` describes.
+
+use super::permissions::{SCHEMA, start_with_resources, users};
+use super::until;
+use crate::kafka::client::{name, text};
+use kafka_protocol::messages as m;
+use raftline_proto::api as pb;
+
+/// One line per route: its API name, a request, and the permissions that it needs. A denied listing omits `t-value`
+/// instead of failing.
+const HTTP_PERMISSIONS: &str = "\
+DescribeHealth GET /health/live
+DescribeHealth GET /health/ready
+DescribeHealth GET /health/safe-to-stop describe cluster
+DescribeMetrics GET /metrics describe cluster
+ConsoleFile GET /console
+ConsoleFile GET /console/main.js
+ConsoleSession GET /console/api/session
+ConsoleLogIn PUT /console/api/session
+ConsoleLogOut DELETE /console/api/session
+ConsoleOverview GET /console/api/overview describe cluster
+ConsoleTopics GET /console/api/topics?filter=hidden describe topic:hidden
+ConsolePartitions GET /console/api/partitions?name=t describe topic:t
+ConsoleRecords GET /console/api/records?name=t read topic:t
+ConsoleTopicConfigs GET /console/api/topic-configs?name=t describe-configs topic:t
+ConsoleBrokerConfigs GET /console/api/broker-configs describe-configs cluster
+ConsoleGroups GET /console/api/groups describe group:g | describe cluster
+ConsoleGroup GET /console/api/group?name=g describe group:g
+ConsoleSubjects GET /console/api/subjects describe topic:t
+ConsoleSubject GET /console/api/subject?name=t-value describe topic:t
+ConsoleSchema GET /console/api/schema?number=1 describe topic:t
+ConsoleUsers GET /console/api/users describe cluster
+ConsoleAcls GET /console/api/acls describe cluster
+ConsoleAlterTopic PUT /console/api/topic-configs?name=t alter-configs topic:t
+ConsoleTransfer PUT /console/api/leader alter cluster
+ConsoleTopic GET /console/api/topic?name=t describe topic:t
+ConsoleCreateTopic PUT /console/api/topic?name=t create topic:t | create cluster
+ConsoleDeleteTopic DELETE /console/api/topic?name=gone delete topic:gone | delete cluster
+ConsoleAddPartitions PUT /console/api/partitions?name=t alter topic:t
+ConsoleMessages GET /console/api/messages?name=t&ranges=0:0:1 read topic:t
+ConsoleProduce PUT /console/api/records?name=t write topic:t
+ConsoleDeleteRecords DELETE /console/api/records?name=t delete topic:t
+ConsoleOffsets GET /console/api/offsets?name=t describe topic:t
+ConsoleReaders GET /console/api/readers?name=t describe topic:t
+ConsolePreviewReset GET /console/api/reset?name=g&topic=t describe group:g, describe topic:t
+ConsoleResetOffsets PUT /console/api/reset?name=g read group:g
+ConsoleDeleteGroup DELETE /console/api/group?name=gone delete group:gone
+ConsoleSetUser PUT /console/api/users?name=gone alter cluster
+ConsoleDeleteUser DELETE /console/api/users?name=gone alter cluster
+ConsoleCreateAcl PUT /console/api/acls alter cluster
+ConsoleDeleteAcl DELETE /console/api/acls alter cluster
+ConsoleQuotas GET /console/api/quotas describe-configs cluster
+ConsoleSetQuota PUT /console/api/quotas alter-configs cluster
+ConsoleHistory GET /console/api/history describe cluster
+ConsoleAlterBroker PUT /console/api/broker alter-configs cluster
+ConsolePreviewDrain GET /console/api/drain describe cluster
+ConsoleDrain PUT /console/api/drain alter cluster
+ConsoleMoves GET /console/api/moves describe cluster
+ConsoleCancelMove DELETE /console/api/moves alter cluster
+ConsoleTransactions GET /console/api/transactions describe transactional-id:x
+ConsoleTransaction GET /console/api/transaction?name=x describe transactional-id:x
+ConsoleAbort DELETE /console/api/transaction?name=x write transactional-id:x
+ConsoleShareGroups GET /console/api/share-groups?filter=workers describe group:workers | describe cluster
+ConsoleShareGroup GET /console/api/share-group?name=missing describe group:missing
+ConsoleDeleteShareGroup DELETE /console/api/share-group?name=gone delete group:gone
+ConsoleTables GET /console/api/tables describe topic:table
+ConsoleKeys GET /console/api/keys?name=table read topic:table
+ConsoleLeases GET /console/api/leases?name=t read topic:t
+ConsoleLocks GET /console/api/locks?name=t read topic:t
+ConsoleRegisterSchema PUT /console/api/subjects/t-value write topic:t
+ConsoleDeleteSubject DELETE /console/api/subjects/gone-key delete topic:gone
+ConsoleDeleteVersion DELETE /console/api/subjects/gone/1 delete topic:gone
+ConsoleCheckSchema PUT /console/api/subjects/t-value/check describe topic:t
+ConsoleSetCompatibility PUT /console/api/subjects/t-value/config alter-configs topic:t
+DescribeRegistry GET /
+DescribeRegistry GET /v1/metadata/id
+DescribeRegistry GET /v1/metadata/version
+ListSchemaTypes GET /schemas/types
+ListContexts GET /contexts
+ListSchemas GET /schemas describe topic:t
+ListSubjects GET /subjects describe topic:t
+ListSchemaSubjects GET /schemas/ids/1/subjects describe topic:t
+ListSchemaVersions GET /schemas/ids/1/versions describe topic:t
+GetSchema GET /schemas/ids/1 describe topic:t
+GetSchema GET /schemas/ids/1/schema describe topic:t
+GetSchema GET /schemas/guids/GUID describe topic:t
+ListSchemaIds GET /schemas/guids/GUID/ids describe topic:t
+LookUpSchema POST /subjects/t-value describe topic:t
+ListVersions GET /subjects/%74-value/versions describe topic:t
+GetVersion GET /subjects/t-value/metadata describe topic:t
+GetVersion GET /contexts/.x/subjects/t-value/versions/1 describe topic:t
+GetVersion GET /subjects/:.:t-value/versions/1/schema describe topic:t
+ListReferrers GET /subjects/t-value/versions/1/referencedby describe topic:t
+CheckCompatibility POST /compatibility/subjects/t-value/versions describe topic:t
+CheckCompatibility POST /compatibility/subjects/t-value/versions/1 describe topic:t
+RegisterSchema POST /subjects/t-value/versions write topic:t
+DeleteSubject DELETE /subjects/gone-key delete topic:gone
+DeleteVersion DELETE /subjects/gone/versions/1 delete topic:gone
+GetCompatibility GET /config describe-configs cluster
+GetCompatibility GET /config/t-value describe-configs topic:t
+SetCompatibility PUT /config alter-configs cluster
+SetCompatibility PUT /config/t-value alter-configs topic:t
+ResetCompatibility DELETE /config/:.x: alter-configs cluster
+ResetCompatibility DELETE /config/t-value alter-configs topic:t
+GetMode GET /mode describe-configs cluster
+GetMode GET /mode/t-value describe-configs topic:t
+SetMode PUT /mode/__GLOBAL alter-configs cluster
+SetMode PUT /mode/t-value alter-configs topic:t
+ResetMode DELETE /mode alter-configs cluster
+ResetMode DELETE /mode/t-value alter-configs topic:t";
+
+#[test]
+fn permission_table_covers_every_http_route() {
+    let files = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../api-http/src")).unwrap();
+    // The crate root defines `serve` and declares no routes.
+    let files = files.map(|file| file.unwrap().path()).filter(|path| !path.ends_with("lib.rs"));
+    let sources: String = files.filter_map(|path| std::fs::read_to_string(path).ok()).collect();
+    let named = sources.split(".serve(").skip(1).map(|call| {
+        call.split('"').skip(1).step_by(2).find(|text| text.chars().all(char::is_alphabetic)).unwrap()
+    });
+    let mut lines: Vec<_> = HTTP_PERMISSIONS.lines().collect();
+    for api in named {
+        let at = lines.iter().position(|line| line.starts_with(&format!("{api} ")));
+        lines.remove(at.unwrap_or_else(|| panic!("add the permissions that each route of {api} needs")));
+    }
+    assert_eq!(lines.len(), 6, "only the routes with an optional subject have two lines: {lines:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_http_route_requires_its_permissions() {
+    let secured = start_with_resources().await;
+    let configs = [("raftline.table".to_owned(), "etcd".to_owned())].into();
+    let table = pb::CreateTopicRequest { name: "table".into(), partitions: 1, configs, ..<_>::default() };
+    let created = secured.grpc().create_topic(secured.request_as("root", table)).await.unwrap();
+    assert_eq!(created.into_inner().error, None);
+    let join = m::ShareGroupHeartbeatRequest::default()
+        .with_group_id(text("workers").into())
+        .with_member_id(text("worker"))
+        .with_subscribed_topic_names(Some(vec![name("t")]));
+    until(async || (secured.connect("root").await.ask(1, &join).await.error_code == 0).then_some(())).await;
+    let registered = secured.http(&secured.bearer("root"), "POST /subjects/t-value/versions", SCHEMA).await;
+    let table = HTTP_PERMISSIONS.replace("GUID", &registered.split_once(r#""guid":""#).unwrap().1[..36]);
+    for line in table.lines() {
+        let words: Vec<_> = line.splitn(4, ' ').chain([""]).collect();
+        let (api, request, rights) = (words[0], words[1..3].join(" "), words[3]);
+        let is_refused = secured.http("", &request, SCHEMA).await.starts_with("HTTP/1.1 401");
+        let is_public = matches!((api, rights), ("DescribeHealth" | "ConsoleFile" | "ConsoleSession", ""));
+        assert_eq!(is_refused, !is_public, "{request} without a login");
+        for (user, lacking) in users(&secured, rights).await {
+            let said = secured.http(&secured.bearer(&user), &request, SCHEMA).await;
+            let lists = api.starts_with("ListS") && !["ListSchemaTypes", "ListSchemaIds"].contains(&api);
+            let is_denied = if lists {
+                !said.contains("t-value")
+            } else {
+                said.starts_with("HTTP/1.1 403")
+                    || (rights.contains(':')
+                        && said.contains(r#""total":0"#)
+                        && !matches!(api, "ConsoleGroup" | "ConsoleTransaction"))
+            };
+            assert!(
+                is_denied == lacking.is_some() && !said.starts_with("HTTP/1.1 401"),
+                "{request} by `{user}`: {said}"
+            );
+        }
+    }
+    secured.stop().await;
+}

@@ -1,0 +1,8 @@
+//! Tests of partitions, the controller and topic configs.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+mod access;
+mod conversations;
+mod group_configs;
+mod schemas;
+mod topic_configs;

@@ -1,0 +1,10 @@
+//! Tests of the client against a mock broker.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+mod conditional;
+mod consumer;
+mod mock;
+mod paused;
+mod producer;
+mod released_examples;
+mod suspended;

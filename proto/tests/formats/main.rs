@@ -1,0 +1,11 @@
+//! Tests of the stored and wire formats.
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+mod batch;
+mod common;
+mod compact;
+mod generated;
+mod payload;
+mod properties;
+mod resp;
+mod scan;

@@ -1,0 +1,175 @@
+//! Tests what orchestrators rely on: one configuration for every broker, `cluster scale`, rejoining after a removal, and
+//! `user import`.
+
+use crate::common::Broker;
+use crate::common::three::until_said;
+use raftline_broker::free_addresses::free_addresses;
+use raftline_proto::ids::NodeId;
+use raftline_proto::time::Timestamp;
+use raftline_security::dev::Authority;
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::os::unix::fs::PermissionsExt;
+use std::process::{Child, Command, Output};
+
+const RAFTLINE: &str = env!("CARGO_BIN_EXE_raftline");
+
+/// Up to three brokers that share one configuration file, in which only the first is an initial broker.
+struct Deployment {
+    directory: tempfile::TempDir,
+    addresses: Vec<String>,
+    processes: BTreeMap<usize, Child>,
+}
+
+impl Deployment {
+    fn new(more: &str) -> Self {
+        let (directory, addresses) = (tempfile::tempdir().unwrap(), free_addresses(3).unwrap());
+        let config = format!(
+            "cluster = 'c'\nhostname-pattern = 'pod-{{id-1}}'\ndata-dir = 'data-{{id}}'\npeer = ['1={}']\n\
+             shards = 1\nrejoin-after-removal = true\n{more}",
+            addresses[0]
+        );
+        std::fs::write(directory.path().join("raftline.toml"), config).unwrap();
+        Self { directory, addresses, processes: BTreeMap::new() }
+    }
+
+    fn broker(&self, node: usize) -> Command {
+        let mut command = Command::new(RAFTLINE);
+        command.args(["broker", "--config", "raftline.toml", "--grpc", &self.addresses[node - 1]]);
+        command.env("RAFTLINE_HOSTNAME", format!("pod-{}", node - 1)).current_dir(&self.directory);
+        command
+    }
+
+    fn start(&mut self, node: usize) {
+        let log = std::fs::File::create(self.directory.path().join(format!("{node}.log"))).unwrap();
+        self.processes.insert(node, self.broker(node).stderr(log).spawn().unwrap());
+    }
+
+    fn stop(&mut self, node: usize) {
+        let mut process = self.processes.remove(&node).unwrap();
+        kill_process(Pid::from_child(&process), Signal::TERM).unwrap();
+        assert!(process.wait().unwrap().success(), "{}", self.log(node));
+    }
+
+    fn log(&self, node: usize) -> String {
+        std::fs::read_to_string(self.directory.path().join(format!("{node}.log"))).unwrap()
+    }
+
+    fn run(&self, line: &str) -> Output {
+        let mut command = Command::new(RAFTLINE);
+        command.args(line.split(' ')).env("RAFTLINE_BROKERS", &self.addresses[0]).output().unwrap()
+    }
+
+    fn json(&self, line: &str) -> Value {
+        let output = self.run(&format!("{line} --timeout 60 -o json"));
+        assert!(output.status.success(), "{line}: {output:?}");
+        serde_json::from_slice(&output.stdout).unwrap()
+    }
+
+    fn error(&self, line: &str) -> String {
+        let output = self.run(line);
+        assert_eq!(output.status.code(), Some(1), "{line}: {output:?}");
+        String::from_utf8(output.stderr).unwrap()
+    }
+
+    /// Returns one field of every broker in `cluster nodes`.
+    fn nodes(&self, field: &str) -> Value {
+        self.json("cluster nodes").as_array().unwrap().iter().map(|node| node[field].clone()).collect()
+    }
+
+    fn renamed_directories(&self) -> usize {
+        let entries = self.directory.path().read_dir().unwrap();
+        entries.filter(|entry| entry.as_ref().unwrap().path().to_str().unwrap().contains(".removed-")).count()
+    }
+}
+
+impl Drop for Deployment {
+    fn drop(&mut self) {
+        for process in self.processes.values_mut() {
+            let _ = process.kill();
+            let _ = process.wait();
+        }
+    }
+}
+
+#[test]
+fn a_cluster_grows_shrinks_and_grows_again_on_the_old_directories() {
+    let mut cluster = Deployment::new("");
+    cluster.start(1);
+    assert_eq!(cluster.json("cluster scale 1"), json!({ "removed": [], "filled": [] }));
+    cluster.json("topic create t --partitions 6");
+    cluster.json("produce t --template x --count 60");
+    assert!(cluster.error("cluster scale 3 --timeout 2").contains("these brokers are not up: 2,3"));
+    cluster.start(2);
+    cluster.start(3);
+    assert_eq!(cluster.json("cluster scale 3"), json!({ "removed": [], "filled": [2, 3] }));
+    assert_eq!(cluster.json("cluster scale 3"), json!({ "removed": [], "filled": [] }));
+
+    cluster.json("topic create wide --partitions 1 --replication 3");
+    assert!(cluster.error("cluster scale 1 --remove-only").contains("no broker was removed"));
+    assert_eq!(cluster.nodes("cordoned"), json!([false, false, false]));
+    cluster.json("topic delete wide");
+
+    // Broker 2 runs while it is removed. Broker 3 is down, and learns of its removal at its next start.
+    cluster.json("cluster drain 3");
+    cluster.stop(3);
+    assert_eq!(cluster.json("cluster scale 1 --remove-only")["removed"], json!([2, 3]));
+    until_said("waits to be stopped", || cluster.log(2));
+    cluster.stop(2);
+    assert_eq!((cluster.nodes("node"), cluster.renamed_directories()), (json!([1]), 0));
+
+    assert_eq!(cluster.broker(3).output().unwrap().status.code(), Some(1));
+    cluster.start(2);
+    cluster.start(3);
+    assert_eq!(cluster.json("cluster scale 3")["filled"], json!([2, 3]));
+    assert_eq!(cluster.renamed_directories(), 2);
+    cluster.json("cluster health --wait");
+    assert_eq!(cluster.run("consume t --until-end").stdout, b"x\n".repeat(60));
+}
+
+#[test]
+fn brokers_identify_each_other_by_dns_name() {
+    for (name, files) in [("pod-{id-1}.test", "node-{id}"), ("*.test", "node-9")] {
+        let mut cluster = Deployment::new(&format!(
+            "peer-tls = 'required'\npeer-tls-name = '{name}'\ntls-ca = 'ca.pem'\ntls-cert = '{files}.pem'\n\
+             tls-key = '{files}.key'\n"
+        ));
+        let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis().try_into().unwrap();
+        let authority = Authority::create(cluster.directory.path(), Timestamp(now), 30).unwrap();
+        // The URIs name another cluster, so only the DNS names count.
+        for (node, host) in [(1, "pod-0.test"), (2, "pod-1.test"), (9, "*.test")] {
+            authority.issue_node("other", NodeId(node), &[host.to_owned()]).unwrap();
+        }
+        cluster.start(1);
+        cluster.start(2);
+        cluster.json("cluster scale 2");
+        cluster.json("topic create t --replication 2");
+        cluster.json("cluster health --wait");
+
+        let others = ["--check", "--tls-cert=node-2.pem", "--tls-key=node-2.key"];
+        let message = String::from_utf8(cluster.broker(3).args(others).output().unwrap().stderr).unwrap();
+        assert!(message.contains(&format!("DNS:{}", name.replace("{id-1}", "2"))), "{message}");
+    }
+}
+
+#[test]
+fn users_are_imported_from_a_directory() {
+    let (broker, directory) = (Broker::start(), tempfile::tempdir().unwrap());
+    let import = ["user", "import", directory.path().to_str().unwrap()];
+    let write = |name, password: &str| {
+        std::fs::write(directory.path().join(name), password).unwrap();
+        std::fs::set_permissions(directory.path().join(name), PermissionsExt::from_mode(0o600)).unwrap();
+    };
+    write(".hidden", "skipped");
+    assert!(broker.refused(&import, b"").contains("has no files"));
+    write("ann", "pencil\n");
+    write("bob", "");
+    assert!(broker.refused(&import, b"").contains("bob: the file is empty"));
+    assert_eq!(broker.json(&["user", "list"], b""), json!([]));
+    write("bob", "eraser");
+    for _ in 0..2 {
+        assert_eq!(broker.text(&import, b""), "Imported users: ann, bob\n");
+    }
+    assert_eq!(broker.json(&["user", "list"], b"").as_array().unwrap().len(), 2);
+}

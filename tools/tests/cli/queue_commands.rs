@@ -1,0 +1,248 @@
+//! Tests `raftline consume --share`, `raftline share` and `raftline dlq`, and their permissions.
+
+use crate::common::Broker;
+use crate::common::three::until_said;
+use serde_json::{Value, json};
+use std::process::Command;
+
+fn words(line: &str) -> Vec<&str> {
+    line.split(' ').collect()
+}
+
+fn run(broker: &Broker, line: &str, typed: &str) -> String {
+    broker.text(&words(line), typed.as_bytes())
+}
+
+fn json(broker: &Broker, line: &str) -> Value {
+    broker.json(&words(line), b"")
+}
+
+fn assert_refused(broker: &Broker, line: &str, cause: &str) {
+    let said = broker.refused(&words(line), b"");
+    assert!(said.contains(cause), "{line}: {said}");
+}
+
+/// Starts a broker with a topic `t` of one partition.
+fn start() -> Broker {
+    let broker = Broker::start();
+    run(&broker, "topic create t -p 1", "");
+    broker
+}
+
+/// Makes a new group reject all records of `t`, with dead letters in `dlq.t`.
+fn reject_all(broker: &Broker, group: &str, copies: bool) {
+    let configs = format!(
+        "-c {EARLIEST} -c {DEAD_LETTERS}=dlq.t -c errors.deadletterqueue.copy.record.enable={copies}"
+    );
+    run(broker, &format!("share alter {group} {configs} --create-dlq"), "");
+    run(broker, &format!("consume t --share {group} --reject --until-end"), "");
+}
+
+const EARLIEST: &str = "share.auto.offset.reset=earliest";
+const DEAD_LETTERS: &str = "errors.deadletterqueue.topic.name";
+
+#[test]
+fn members_share_records_and_reset_repeats_them() {
+    let broker = start();
+    run(&broker, "produce t", "a\nb\nc\nd\ne\nf\ng");
+    assert_refused(&broker, "share reset g --topic t --to-earliest", "--new");
+    assert_eq!(json(&broker, "share reset g --topic t --to-offset 1 --new --dry-run")["reset"], false);
+    assert_eq!(json(&broker, "share list"), json!([]));
+    run(&broker, "share reset g --topic t --to-earliest --new", "");
+    // A record that was only prefetched must not reach the delivery limit of 5.
+    let singly: String = (0..6).map(|_| run(&broker, "consume t --share g -n 1", "")).collect();
+    assert_eq!(singly, "a\nb\nc\nd\ne\nf\n");
+    let described = json(&broker, "share describe g");
+    assert_eq!([&described["backlog"], &described["partitions"][0]["start_offset"]], [1, 6], "{described}");
+    assert_eq!(run(&broker, "consume t --share g --until-end", ""), "g\n");
+
+    let reset = json(&broker, "share reset g --all-topics --to-offset 5");
+    assert_eq!(
+        reset["partitions"],
+        json!([{ "topic": "t", "partition": 0, "from_offset": 7, "to_offset": 5 }])
+    );
+    assert_eq!(run(&broker, "consume t --share g --until-end", ""), "f\ng\n");
+    assert_refused(&broker, "share reset g --topic t --to-offset 8", "no offset 8");
+    assert_refused(&broker, "consume t --group g", "is a share group");
+    assert_refused(&broker, "group describe g", "raftline share list");
+    assert_refused(&broker, "share delete g --topic other", "no progress");
+    run(&broker, "share delete g --topic t", "");
+    assert_eq!(json(&broker, "share describe g")["partitions"], json!([]));
+    run(&broker, "share delete g", "");
+    assert_refused(&broker, "share describe g", "does not exist");
+    for line in ["consume t --share g --from end", "consume t --share g -p 0", "consume t --reject"] {
+        assert_eq!(broker.run(&words(line), b"").status.code(), Some(2), "{line}");
+    }
+}
+
+#[test]
+fn list_shows_delayed_records_and_waiting_dead_letters() {
+    let broker = start();
+    let line =
+        format!("share alter g -c {EARLIEST} -c raftline.due.header=raftline-due -c {DEAD_LETTERS}=dlq.t");
+    let said = broker.run(&words(&line), b"");
+    assert!(String::from_utf8_lossy(&said.stderr).contains("--create-dlq"), "{said:?}");
+    run(&broker, "produce t --delay 1h --timestamp=-2h", "later");
+    run(&broker, "produce t", "now");
+    assert_eq!(run(&broker, "consume t --share g -n 1 --reject", ""), "now\n");
+    let mut listed = json(&broker, "share list")[0].take();
+    assert!(listed["oldest_age_ms"].take().as_u64().unwrap() >= 7_200_000);
+    let expected = json!({
+        "group": "g", "members": 0, "backlog": 2, "in_flight": 0, "delayed": 1, "pending_dead_letters": 1,
+        "oldest_age_ms": null,
+    });
+    assert_eq!(listed, expected);
+    let warning = || String::from_utf8(broker.run(&words("share describe g"), b"").stderr).unwrap();
+    assert!(warning().contains("topic dlq.t does not exist"), "{}", warning());
+    run(&broker, "topic create dlq.t", "");
+    assert!(warning().contains("errors.deadletterqueue.group.enable=true"), "{}", warning());
+    run(&broker, "topic delete dlq.t --yes", "");
+    assert_eq!(json(&broker, "share alter g --create-dlq")["created_topic"], "dlq.t");
+    assert_eq!(warning(), "");
+    until_said(r#""pending_dead_letters":0"#, || json(&broker, "share list").to_string());
+
+    // A group without the config says why it does not wait.
+    run(&broker, &format!("share alter hasty -c {EARLIEST}"), "");
+    let said = broker.run(&words("consume t --share hasty -n 1"), b"");
+    assert!(String::from_utf8_lossy(&said.stderr).contains("raftline.due.header"), "{said:?}");
+}
+
+#[test]
+fn configs_are_set_validated_and_reset() {
+    let broker = start();
+    let backoff = || {
+        let configs = json(&broker, "share configs g");
+        configs.as_array().unwrap().iter().find(|it| it["name"] == "raftline.retry.backoff.ms").unwrap()["value"].clone()
+    };
+    run(&broker, "share alter g -c raftline.retry.backoff.ms=2m", "");
+    assert_eq!(backoff(), "120000");
+    assert_refused(&broker, "share alter g --reset raftline.retry.backoff.ms -c nosuch=1", "valid names");
+    assert_refused(&broker, "share alter g -c raftline.retry.backoff.ms=soon", "duration");
+    assert_refused(&broker, &format!("share alter g -c {DEAD_LETTERS}=t2 --create-dlq"), "dlq.");
+    assert_refused(&broker, "share alter g --create-dlq", "no dead-letter topic");
+    assert_refused(&broker, "share alter g", "nothing to change");
+    assert_refused(&broker, "share alter g -c share.heartbeat.interval.ms=50s", "must be below");
+    run(&broker, &format!("share alter late -c {DEAD_LETTERS}=dlq.late"), "");
+    run(&broker, "topic create dlq.late", "");
+    assert_refused(&broker, "share alter late --create-dlq", "does not accept dead-letter records");
+    assert_eq!(backoff(), "120000");
+    run(&broker, "share alter g --reset raftline.retry.backoff.ms", "");
+    assert_eq!(backoff(), "0");
+}
+
+#[test]
+fn each_record_is_redriven_once_with_or_without_a_copy() {
+    for copies in [true, false] {
+        let broker = start();
+        run(&broker, "produce t -K : -H via=web", "k1:a\nk2:b\nk3:c");
+        reject_all(&broker, "g", copies);
+        reject_all(&broker, "other", !copies);
+        let letters = json(&broker, "dlq list dlq.t --group g");
+        assert_eq!(letters[1]["source"], json!({ "topic": "t", "partition": 0, "offset": 1 }), "{letters}");
+        assert_eq!((letters.as_array().unwrap().len(), &letters[1]["has_copy"]), (3, &json!(copies)));
+
+        assert_eq!(json(&broker, "dlq redrive dlq.t --dry-run")["records"], 3);
+        let first = broker.run(&words("dlq redrive dlq.t -n 1"), b"");
+        assert!(
+            String::from_utf8_lossy(&first.stderr).contains("Every share group and consumer group"),
+            "{first:?}"
+        );
+        assert_eq!(json(&broker, "dlq list"), json!([{ "topic": "dlq.t", "letters": 6, "not_redriven": 5 }]));
+        let second = json(&broker, "dlq redrive dlq.t");
+        assert_eq!([&second["records"], &second["duplicates"]], [2, 3]);
+        assert_eq!(json(&broker, "dlq redrive dlq.t")["records"], 0);
+        assert_eq!(json(&broker, "dlq list dlq.t"), json!([]));
+        assert_eq!(json(&broker, "dlq list dlq.t --all")[5]["redriven"], true);
+        let again = run(&broker, "consume t --share g --until-end -f %k:%s:%h,", "");
+        assert_eq!(again, "k1:a:via=web,k2:b:via=web,k3:c:via=web,");
+
+        // A redriven record that fails again gets a new letter, which can be redriven.
+        run(&broker, "consume t --share other --reject --until-end", "");
+        assert_eq!(json(&broker, "dlq redrive dlq.t")["records"], 3);
+    }
+}
+
+#[test]
+fn concurrent_redrives_do_not_repeat_each_other() {
+    let broker = start();
+    run(&broker, "produce t --template {{count}} --count 1200", "");
+    reject_all(&broker, "g", false);
+    for child in [(); 3].map(|()| broker.spawn(&words("dlq redrive dlq.t"))) {
+        // A fenced redrive fails.
+        child.wait_with_output().unwrap();
+    }
+    run(&broker, "dlq redrive dlq.t", "");
+    let redriven = run(&broker, "consume t --from 1200 --until-end --isolation read-committed", "");
+    assert!(redriven.lines().map(|line| line.parse::<u32>().unwrap()).eq(1..=1200), "{redriven}");
+}
+
+#[test]
+fn redrive_stops_at_a_missing_record_unless_told_to_skip_it() {
+    let broker = start();
+    run(&broker, "produce t", "a\nb");
+    reject_all(&broker, "g", false);
+    run(&broker, "topic delete-records t --before 1 --yes", "");
+    run(&broker, "produce dlq.t -p 0", "not a letter");
+    assert_refused(
+        &broker,
+        "dlq redrive dlq.t",
+        "offset 0 of t/0, and that original record is no longer in the log",
+    );
+    assert_eq!(json(&broker, "dlq list")[0]["not_redriven"], 3);
+    let skipped = json(&broker, "dlq redrive dlq.t --skip-missing");
+    assert_eq!([&skipped["records"], &skipped["missing"]], [1, 2]);
+    assert_refused(&broker, "dlq redrive t", "not a dead-letter topic");
+    assert_refused(&broker, "dlq list dlq.nosuch", "dlq.nosuch");
+}
+
+#[test]
+fn commands_need_their_permissions_and_are_audited() {
+    let mut broker = start();
+    run(&broker, "produce t", "a");
+    for user in ["root", "ann"] {
+        run(&broker, &format!("user create {user} --password-stdin"), "password-of-test");
+    }
+    run(&broker, "share reset g --topic t --to-earliest --new", "");
+    broker.kill();
+    broker.start_secured(&["--super-users=User:root", "--audit=true"]);
+    let run_as = |user: &str, line: &str| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_raftline"));
+        command
+            .args(["--brokers", &broker.address, "--username", user])
+            .env("RAFTLINE_PASSWORD", "password-of-test");
+        let output = command.args(words(line)).output().unwrap();
+        (
+            output.status.success(),
+            String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned(),
+        )
+    };
+    until_said("\ng ", || run_as("root", "share list").1);
+    assert_eq!(run_as("ann", "share list -o json"), (true, "[]\n".into()));
+    let alter = format!("share alter g -c {DEAD_LETTERS}=dlq.t");
+    for (line, permissions) in [
+        ("share describe g", &["describe group:g"][..]),
+        ("share configs g", &["describe-configs group:g"]),
+        (&alter, &["alter-configs group:g", "write topic:dlq.t"]),
+        ("consume t --share g -n 1", &["describe topic:t", "read group:g", "read topic:t"]),
+        ("share delete g", &["delete group:g"]),
+    ] {
+        for permission in permissions {
+            let (is_done, said) = run_as("ann", line);
+            assert!(!is_done && said.contains("permission"), "{line} without {permission}: {said}");
+            assert!(run_as("root", &format!("acl create ann {permission}")).0);
+        }
+        let (is_done, said) = run_as("ann", line);
+        assert!(is_done, "{line}: {said}");
+    }
+    for action in ["alter-configs", "delete-group"] {
+        until_said(&format!(r#""{action}" "group:g" "User:ann" "done""#), || {
+            let said = run_as("root", "consume __audit --until-end").1;
+            let events = said.lines().flat_map(str::parse::<Value>);
+            events
+                .map(|it| {
+                    format!("{} {} {} {}\n", it["action"], it["resource"], it["principal"], it["outcome"])
+                })
+                .collect()
+        });
+    }
+}

@@ -1,0 +1,172 @@
+//! Tests that `--timeout` limits every command, against a frozen broker and against a cluster with only one of three
+//! brokers up.
+
+use crate::common::Broker;
+use crate::common::three::ThreeBrokers;
+use raftline_tools::clock::monotonic;
+use serde_json::Value;
+use std::io::Write;
+use std::process::{Command, Output, Stdio};
+use std::time::Duration;
+
+/// The timeout in seconds for each command.
+const TIMEOUT: &str = "2";
+
+/// The total time that a command may take: its timeout, the extra time that it gets to report a failure, and a margin
+/// for a busy machine.
+const BOUND: Duration = Duration::from_secs(10);
+
+/// Runs the commands in parallel, asserts that each fails in time with exit code `code`, and returns their output.
+fn fail_in_time<'a>(address: &str, commands: impl Iterator<Item = &'a &'a [&'a str]>, code: i32) -> String {
+    fail_within(TIMEOUT, address, commands, code)
+}
+
+/// Runs the commands in parallel with a custom `--timeout`, asserts that each fails in time, and returns their output.
+fn fail_within<'a>(
+    timeout: &str,
+    address: &str,
+    commands: impl Iterator<Item = &'a &'a [&'a str]>,
+    code: i32,
+) -> String {
+    let began = monotonic();
+    let spawn = |args: &&'a [&'a str]| {
+        let mut child = Command::new(env!("CARGO_BIN_EXE_raftline"))
+            .args(["--brokers", address, "--timeout", timeout])
+            .args(*args)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()
+            .expect("the binary runs");
+        let mut pipe = child.stdin.take().expect("piped");
+        // A command that reads no input may have exited already.
+        let _ = pipe.write_all(b"one\n");
+        (*args, child)
+    };
+    let children: Vec<_> = commands.map(spawn).collect();
+    let mut all = String::new();
+    for (args, child) in children {
+        let Output { status, stdout, stderr } = child.wait_with_output().expect("ended");
+        let text = format!("{}{}", String::from_utf8_lossy(&stdout), String::from_utf8_lossy(&stderr));
+        assert!(began.elapsed() < BOUND, "{args:?} took {:?}: {text}", began.elapsed());
+        assert_eq!(status.code(), Some(code), "{args:?}: {text}");
+        all.push_str(&text);
+    }
+    all
+}
+
+const HEALTH: &[&str] = &["cluster", "health"];
+
+const COMMANDS: &[&[&str]] = &[
+    &["produce", "t"],
+    &["topic", "create", "u"],
+    &["topic", "alter", "t", "--config", "retention.ms=1"],
+    &["topic", "delete", "t"],
+    &["partition", "transfer", "t/0"],
+    &["consume", "t"],
+    &["consume", "t", "--until-end"],
+    &["consume", "t", "-g", "g"],
+    &["consume", "t", "-g", "g", "--until-end"],
+    &["group", "list"],
+    &["group", "describe", "g"],
+    &["group", "reset", "g", "--topic", "t", "--to-latest"],
+    &["bench", "produce", "--topic", "t", "--duration", "1", "--warmup", "0"],
+    &["bench", "consume", "--topic", "t"],
+    &["bench", "e2e", "--topic", "t", "--duration", "1", "--warmup", "0"],
+];
+
+#[test]
+fn every_command_times_out_against_a_frozen_broker() {
+    let broker = Broker::start();
+    broker.ok(&["topic", "create", "t"], b"");
+    broker.ok(&["produce", "t"], b"one\ntwo\n");
+    broker.pause();
+    let others: [&[&str]; 3] = [&["topic", "list"], &["topic", "describe", "t"], &["cluster", "status"]];
+    fail_in_time(&broker.address, COMMANDS.iter().chain(&others), 1);
+    let text = fail_in_time(&broker.address, [HEALTH].iter(), 10);
+    assert!(!text.contains("`raftline cluster health`"), "it is that command: {text}");
+}
+
+#[test]
+fn every_command_times_out_without_a_majority() {
+    let broker = Broker::start_of_three();
+    // Listing must fail too, since an empty list would suggest that nothing exists.
+    let lists: [&[&str]; 2] = [&["topic", "list"], &["partition", "list"]];
+    fail_in_time(&broker.address, COMMANDS.iter().chain(&lists), 1);
+    let text = fail_in_time(&broker.address, [HEALTH].iter(), 10);
+    assert!(text.contains("not formed"), "{text}");
+}
+
+#[test]
+fn joining_a_group_that_cannot_write_times_out_with_the_cause() {
+    let mut broker = Broker::start();
+    broker.ok(&["topic", "create", "t"], b"");
+    broker.ok(&["produce", "t"], b"one\ntwo\n");
+    broker.ok(&["consume", "t", "-g", "g", "-n", "1"], b"");
+    broker.kill();
+    broker.start_no_wait(&["--disk-reserve", "1024TiB"]);
+    broker.unhealthy("it rejects produce requests");
+    let joins: [&[&str]; 2] = [&["consume", "t", "-g", "g"], &["consume", "t", "-g", "g", "--until-end"]];
+    for join in joins {
+        // With a slow disk, the coordinator takes up to 4 s to report that it cannot write.
+        let text = fail_within("6", &broker.address, [join].iter(), 1);
+        assert!(text.contains("consumer could not join group") && text.contains("disks are full"), "{text}");
+    }
+}
+
+#[test]
+fn group_consumer_times_out_on_a_leaderless_partition() {
+    let mut three = ThreeBrokers::start(3);
+    three.run(&["topic", "create", "u", "--partitions", "3", "--replication", "1"]);
+    // Commit all offsets first, so that the next member needs no offset lookup from the leaders.
+    assert_eq!(three.run(&["consume", "u", "-g", "g", "--until-end"]).0, Some(0));
+    three.kill(3);
+    three.until_named(&["broker 3 does not answer", "u/", "not in sync"], &[]);
+    let text = fail_in_time(&three.addresses[0], [&["consume", "u", "-g", "g"][..]].iter(), 1);
+    assert!(text.contains("could not read any record within"), "{text}");
+}
+
+#[test]
+fn commands_time_out_after_a_topic_loses_its_majority() {
+    let mut three = ThreeBrokers::start(3);
+    let (code, _) = three.run(&["produce", "t", "/dev/null"]);
+    assert_eq!(code, Some(0));
+    three.kill(2);
+    three.kill(3);
+    // Only these commands need a majority. The remaining broker can still describe the topic, and the offsets topic
+    // does not exist.
+    let decided = |args: &&&[&str]| {
+        args[0] == "produce" || (args[0] == "topic" && args[1] != "list") || args[0] == "bench"
+    };
+    fail_in_time(&three.addresses[0], COMMANDS.iter().filter(decided), 1);
+    let text = fail_in_time(&three.addresses[0], [HEALTH].iter(), 10);
+    assert!(text.contains("broker 2 does not answer") && text.contains("has no leader"), "{text}");
+    let (_, topics) = three.run(&["topic", "describe", "t"]);
+    assert_eq!(topics["partitions"][0]["leader"], Value::Null, "{topics}");
+    let listed = three.text(&["partition", "list"]);
+    assert!(listed.contains("no leader") && !listed.contains("under-replicated"), "{listed}");
+}
+
+#[test]
+fn consumer_fails_when_its_broker_freezes() {
+    let broker = Broker::start();
+    broker.ok(&["topic", "create", "t"], b"");
+    let began = monotonic();
+    let running: Vec<_> = [&["consume", "t"][..], &["consume", "t", "-g", "g"]]
+        .into_iter()
+        .map(|args| {
+            let args = [&["--timeout", TIMEOUT], args].concat();
+            let mut child = broker.spawn(&args);
+            // The consumer is running once it has printed a record.
+            let mut out = child.stdout.take().expect("piped");
+            broker.ok(&["produce", "t", "-p", "0"], b"one\n");
+            std::io::Read::read_exact(&mut out, &mut [0; 4]).expect("a record");
+            (child, out)
+        })
+        .collect();
+    broker.pause();
+    for (mut child, _out) in running {
+        assert_eq!(child.wait().expect("ended").code(), Some(1));
+    }
+    assert!(began.elapsed() < BOUND * 4);
+}
